@@ -1,0 +1,213 @@
+"""The scenarios; see run.sh. Each is a function of a cluster that has no members yet."""
+
+import argparse
+import hashlib
+import os
+import random
+import shutil
+import subprocess
+import sys
+import time
+import traceback
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+from harness import WAIT_SECONDS_MAX, Client, Document, wait_for
+from members import CSTORE, Cluster, Member
+from pymongo.errors import OperationFailure
+from three_drivers import linearizable_load
+
+OUT_OF_DISK_SPACE = 14031
+DOCUMENT_BYTES = 64 << 10
+SMALL_DISK_MIB = 64
+# Far less than the scenarios write while a member is absent. A witness must keep that log regardless.
+SHORT_LOG = ("--log-retained-mib=1", "--log-retained-entries=100", "--log-segment-kib=256")
+
+
+def in_turn(cluster: Cluster) -> None:
+    """The drivers keep their first connection string, although all its hosts are replaced."""
+    members = [cluster.add(), cluster.add(), cluster.add("--witness")]
+    choices = random.Random(cluster.seed)
+
+    with linearizable_load(cluster.uri(), cluster.directory, cluster.seed) as load:
+        def lose(member: Member, fault: Callable[[], None]) -> None:
+            # Each data member fails as the leader, and at random as the follower too.
+            if not member.is_witness:
+                cluster.make_leader(member)
+                follower = next(it for it in cluster.members if it is not member and not it.is_witness)
+                if choices.random() < 0.5:
+                    follower.kill()
+                    load.progress()
+                    cluster.restart(follower)
+            load.progress()
+            fault()
+            load.progress()
+
+        for member in choices.sample(members, 3):
+            lose(member, member.kill)
+            cluster.restart(member)
+        for member in choices.sample(members, 3):
+            former = cluster.id_of(member)
+            lose(member, member.destroy)
+            cluster.restart(member)
+            assert cluster.id_of(member) != former, "an emptied member has forgotten its votes, so it needs a new id"
+        for member in choices.sample(members, 3):
+            lose(member, member.destroy)
+            successor = cluster.add(*(["--witness"] if member.is_witness else []))
+            cluster.remove(member)
+            if not member.is_witness:
+                # A driver that only polls must learn of the successor before it loses the last host that it knows.
+                cluster.make_leader(successor)
+                load.progress()
+    cluster.assert_whole()
+
+
+class Documents:
+    """Inserts documents that cannot be compressed, and remembers the acknowledged ones."""
+
+    def __init__(self, client: Client) -> None:
+        self.collection, self.count = client.test.documents, 0
+
+    @staticmethod
+    def document(number: int) -> Document:
+        return {"_id": number, "bytes": hashlib.shake_128(str(number).encode()).digest(DOCUMENT_BYTES)}
+
+    def insert(self, mib: int) -> bool:
+        for _ in range((mib << 20) // DOCUMENT_BYTES):
+            self.collection.insert_one(self.document(self.count))
+            self.count += 1
+        return True
+
+    def assert_stored(self) -> None:
+        """A rejected insert must be absent, too."""
+        stored = [it == self.document(number) for number, it in enumerate(self.collection.find().sort("_id"))]
+        assert stored == [True] * self.count, f"{self.count} acknowledged, {len(stored)} stored, {stored.count(False)} differ"
+
+
+def far_behind(cluster: Cluster) -> None:
+    """Only the witness has the writes that the surviving data member missed."""
+    leader, behind, witness = cluster.add(*SHORT_LOG), cluster.add(*SHORT_LOG), cluster.add("--witness", *SHORT_LOG)
+    cluster.make_leader(leader)
+    documents = Documents(cluster.client())
+    documents.insert(2)
+    behind.kill()
+    documents.insert(20)
+    # The witness must also keep its log across a restart.
+    witness.kill()
+    cluster.restart(witness)
+    documents.insert(20)
+    leader.destroy()
+    cluster.restart(behind)
+    documents.assert_stored()
+    documents.insert(1)
+    cluster.restart(leader)
+    cluster.assert_whole()
+    documents.assert_stored()
+
+
+def full_witness(remedy: str, cluster: Cluster) -> None:
+    volume = cluster.mount(SMALL_DISK_MIB)
+    leader, absent, witness = cluster.add(), cluster.add(), cluster.add("--witness", volume=volume)
+    cluster.make_leader(leader)
+    documents, absent_id = Documents(cluster.client()), cluster.id_of(absent)
+    # With both data members present, the witness discards its log.
+    documents.insert(SMALL_DISK_MIB * 3 // 2)
+    absent.kill()
+    try:
+        documents.insert(SMALL_DISK_MIB)
+    except OperationFailure as error:
+        assert error.code == OUT_OF_DISK_SPACE, error
+        for words in ("witness", f"member {absent_id}", "remove"):
+            assert words in str(error), f"expected {words!r}: {error}"
+    else:
+        raise AssertionError("more writes were acknowledged than the witness can store")
+    witness.assert_running()
+    documents.assert_stored()
+
+    match remedy:
+        case "return":
+            cluster.restart(absent)
+        case "remove":
+            cluster.remove(absent)
+        case "replace":
+            shutil.rmtree(absent.data)
+            cluster.restart(absent)
+        case "grow":
+            subprocess.run(["mount", "-o", f"remount,size={4 * SMALL_DISK_MIB}m", volume], check=True)
+        case "lose_leader":
+            # No remedy, but the worst case: every acknowledged write must be on the full witness.
+            leader.destroy()
+            cluster.restart(absent)
+            cluster.restart(leader)
+    wait_for("writes to resume", lambda: documents.insert(1), poll_seconds=0.2, ignore=OperationFailure)
+    documents.insert(8)
+    documents.assert_stored()
+    if remedy == "grow":
+        cluster.restart(absent)
+    cluster.assert_whole()
+
+
+def assert_rejects_witness(cluster: Cluster) -> None:
+    witness = cluster.launch("--witness")
+    assert witness.process.wait(WAIT_SECONDS_MAX) != 0
+    message = witness.log().strip().splitlines()[-1]
+    print(f"  {message}")
+    assert "witness" in message and "level 11" in message, message
+    cluster.client().test.items.insert_one({})
+    assert set(cluster.status()) == {it.address for it in cluster.members}
+
+
+def too_old(program: str, flags: list[str], cluster: Cluster) -> None:
+    """The cluster rejects a witness, and accepts one after its upgrade."""
+    members = [cluster.add(*flags, program=program) for _ in range(2)]
+    assert_rejects_witness(cluster)
+    for member in members:
+        member.stop()
+        member.arguments = [CSTORE, *(it for it in member.arguments[1:] if it not in flags)]
+        cluster.restart(member)
+    with cluster.client() as client:
+        wait_for("level 11", lambda: client.admin.command("cstoreStatus")["feature_level"] >= 11, poll_seconds=0.2)
+    cluster.add("--witness")
+    cluster.assert_whole()
+
+
+SCENARIOS: dict[str, Callable[[Cluster], None]] = {
+    "in_turn": in_turn,
+    "far_behind": far_behind,
+    **{f"full_{it}": partial(full_witness, it) for it in ("return", "remove", "replace", "grow", "lose_leader")},
+    "held_level": partial(too_old, CSTORE, ["--hold-feature-level=10"]),
+    "previous_release": lambda cluster: too_old(os.environ["CSTORE_PREVIOUS"], [], cluster),
+}
+
+
+def passes(name: str, seed: int) -> bool:
+    directory, started = Path(os.environ["DRIVER_FILES"], "scenarios", name), time.monotonic()
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(parents=True)
+    try:
+        with ExitStack() as stack:
+            SCENARIOS[name](Cluster(directory, stack, seed))
+    except Exception:
+        print(f"{name}: FAILED with --seed {seed}\n{traceback.format_exc()}The logs are in {directory}")
+        return False
+    shutil.rmtree(directory)
+    print(f"{name}: ok ({time.monotonic() - started:.0f} s)")
+    return True
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="run.sh")
+    parser.add_argument("--seed", type=int, default=int(time.time()), help="chooses the order of the faults, and the requests")
+    parser.add_argument("scenarios", nargs="*", default=list(SCENARIOS), help=", ".join(SCENARIOS))
+    options = parser.parse_args()
+    if unknown := set(options.scenarios) - set(SCENARIOS):
+        parser.error(f"unknown scenarios: {', '.join(unknown)}")
+    results = [passes(name, options.seed) for name in options.scenarios]
+    print(f"{sum(results)} passed, {results.count(False)} failed")
+    return 0 if all(results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -45,8 +45,8 @@
 //!
 //! A witness runs the same workers, but applies every command as a no-op, so its engine holds only
 //! a position and a membership. `consensus` has the protocol. `startup/role.rs` fixes the role and
-//! the memory limits, and `core/witness_admission.rs` checks a join. `core/witness.rs` has the reset
-//! and the handling of a full witness, which `workers/witness_meter.rs` detects.
+//! the memory limits, and `core/witness_admission.rs` checks a join. `core/witness.rs` has the
+//! reset and the handling of a full witness, which `workers/witness_meter.rs` detects.
 //!
 //! Its WAL is the only copy of what it has acknowledged. It is truncated only up to the witness
 //! floor, and corruption anywhere in it has the member replaced. The WAL's index is thin

@@ -10,7 +10,7 @@
 //! index*, after which some member still needs entries. Followers hold their logs from the same
 //! index, so that any of them can take over.
 //!
-//! None of this applies to a witness: it keeps exactly what is unflushed or above the witness floor.
+//! None of this applies to a witness: it keeps exactly what is unflushed or above its floor.
 
 use std::collections::BTreeMap;
 

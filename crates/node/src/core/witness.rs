@@ -1,7 +1,7 @@
 //! The core's part in witnesses: a witness's log and reset, and the leader's answer to a full one.
 //!
-//! A witness truncates its WAL only up to the floor, whatever its limits. It is *full* once only its
-//! reserve is left (`workers/witness_meter.rs`). It then still stores what it is sent, because the
+//! A witness truncates its WAL only up to the floor, whatever its limits. It is *full* once only
+//! its reserve is left (`workers/witness_meter.rs`). It still stores what it is sent, because the
 //! entry that removes an absent member follows the commands in flight, and must commit. Instead,
 //! the leader admits a command only while the other voters could commit it without that witness.
 //! The reserve therefore takes one round of commands, however long the witness stays full.

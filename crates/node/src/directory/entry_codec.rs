@@ -12,14 +12,13 @@ use consensus::{
 };
 use write_ahead_log::Start;
 
+use crate::membership::member_context::MemberContext;
 use CodecError::Short;
 
 const VERSION: u8 = 1;
 const KIND_NOOP: u8 = 0;
 const KIND_COMMAND: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
-/// The line in a witness's record. A stored membership has no other place for [`Member::witness`].
-pub(crate) const WITNESS_LINE: &str = "witness=yes";
 /// The size of an entry's header: version (u8), kind (u8), term (u64).
 pub const HEADER_BYTES: usize = 10;
 
@@ -114,9 +113,8 @@ pub fn decode_membership(bytes: &[u8]) -> Result<Membership, CodecError> {
         let length = reader.u32().ok_or(Short)? as usize;
         let context = reader.bytes(length).ok_or(Short)?;
         let member = Member {
-            witness: context
-                .split(|byte| *byte == b'\n')
-                .any(|line| line == WITNESS_LINE.as_bytes()),
+            // The record is the only place where the role is stored.
+            witness: MemberContext::decode(context).witness,
             ..Member::new(Payload::from(context))
         };
         members.insert(id, member);

@@ -12,7 +12,6 @@ use state_machine::FEATURE_LEVEL_FIRST;
 use super::configured::{self, Configured};
 use crate::config::tags::{Tags, WriteConcernModes};
 use crate::config::{Addresses, NodeConfig};
-use crate::directory::entry_codec::WITNESS_LINE;
 use crate::hex::{hex, unhex};
 
 const NON_VOTING_LINE: &str = "non_voting=yes";
@@ -132,7 +131,7 @@ impl MemberContext {
             line(format_args!("write_concern_mode={name}={counts}"));
         }
         if self.witness {
-            line(format_args!("{WITNESS_LINE}"));
+            line(format_args!("witness=yes"));
         }
         text.extend(self.configured.as_ref().map(Configured::encode));
         if self.non_voting {
@@ -161,7 +160,7 @@ impl MemberContext {
                 "tag" => drop(context.tags.add(value)),
                 "write_concern_mode" => drop(context.write_concern_modes.add(value)),
                 "non_voting" => context.non_voting = value == "yes",
-                "witness" => context.witness |= value == "yes",
+                "witness" => context.witness = value == "yes",
                 _ => {}
             }
         }

@@ -180,7 +180,8 @@ mod tests {
     #[test]
     fn every_planted_fault_fits_the_sources() {
         let root = crate::prove::root();
-        let patches = load(&root.join("testing/simulator/planted")).unwrap();
+        let mut patches = load(&root.join("testing/simulator/planted")).unwrap();
+        patches.extend(load(&root.join("crates/consensus/tests/planted")).unwrap());
         assert!(patches.len() >= 14, "{} patches", patches.len());
         let broken: Vec<String> = patches
             .iter()

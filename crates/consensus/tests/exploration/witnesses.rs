@@ -6,7 +6,7 @@ use std::sync::Arc;
 use consensus::{Envelope, LogIndex, Membership, MembershipChange, NodeId};
 
 use super::{exhaust, explore, led, membership, nodes, reconfigure};
-use crate::explorer::node::{Event, Node};
+use crate::explorer::node::{ELECTION_TICKS_MAX, Event, Node};
 use crate::explorer::{Budget, Scenario, World};
 
 /// Like [`membership`], with these members as witnesses.
@@ -217,9 +217,10 @@ fn a_slow_data_learner_is_promoted() {
         let is_lost = |it: &Envelope| it.to == NodeId(4);
         commit_without(&mut world, 4);
         commit_without(&mut world, 4);
-        while world.replica(2).witness_floor() < world.replica(0).commit() {
+        for _ in 0..5 * ELECTION_TICKS_MAX {
             world.settle_delaying(0, &Event::Heartbeat, is_lost);
         }
+        assert_eq!(world.replica(2).witness_floor(), world.replica(0).commit());
         world.lose_delayed();
         world.settle(2, &Event::Compact);
         if restarts {

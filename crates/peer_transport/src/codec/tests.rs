@@ -320,3 +320,26 @@ fn an_older_member_reads_a_log_offer_as_a_refused_pre_vote() {
     let released: ReleasedVoteReply = decode_body(Kind::Messages, body.into()).expect("it decodes");
     assert!(!released.granted);
 }
+
+/// Members of earlier releases get the same bytes as from each other.
+#[test]
+fn the_fields_for_witnesses_are_absent_without_a_witness() {
+    let heartbeat = Message::Heartbeat {
+        commit: LogIndex(5),
+        read_round: 6,
+        needed_after: LogIndex(4),
+        witness_floor: LogIndex(0),
+    };
+    let wire::Message::Heartbeat(heartbeat) = message_to_wire(heartbeat) else {
+        panic!("not a heartbeat");
+    };
+    assert_eq!(
+        prost::Message::encode_to_vec(&heartbeat),
+        [8, 5, 16, 6, 24, 4]
+    );
+    let membership = membership_to_wire(&consensus::bootstrap(NodeId(1), payload(b"a")));
+    assert_eq!(
+        prost::Message::encode_to_vec(&membership.members[0]),
+        [8, 1, 18, 1, b'a']
+    );
+}

@@ -107,7 +107,9 @@ impl Client {
                 Err(error) => last = Some(error),
             }
         }
-        if let Some((hello, connection)) = arbiter {
+        // Under authentication an arbiter reports nothing, so the others' failure is more useful.
+        let is_useful = self.access.credentials().is_none() || last.is_none();
+        if let Some((hello, connection)) = arbiter.filter(|_| is_useful) {
             return self.enter(&hello, connection);
         }
         let error = self.tls_mismatch().or(last);

@@ -129,7 +129,14 @@ fn an_arbiter_is_the_last_choice_for_diagnostics_and_gets_no_login() {
         arbiter
     );
     let alone = arbiter_beside(serve(|_| None));
-    assert_eq!(chosen(format!("mongodb://user:password@{alone}")), alone);
+    assert_eq!(chosen(format!("mongodb://{alone}")), alone);
+    let with_login = format!("mongodb://user:password@{alone}");
+    let failed = Client::new(&access(&with_login, Duration::from_secs(5))).any_member();
+    assert!(matches!(failed, Err(ClientError::Network { .. })));
+    assert_eq!(
+        chosen(format!("{with_login}/?directConnection=true")),
+        alone
+    );
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Judges of a running cluster: Figure 3 of the Raft paper, what members promised each other, memberships, states, and what is told of changes.
+//! Judges of a running cluster: Figure 3 of the Raft paper, what members promised each other, memberships, states,
+//! witnesses, and what is told of changes.
 //!
 //! All are white-box: they look at the replicas and the messages after every step of a worker, and only at what that step
 //! changed. What clients saw is judged by the workloads (`crate::workload`).
@@ -11,8 +12,10 @@ mod log;
 mod maintenance;
 mod memberships;
 mod promises;
+mod recoverability;
 mod shown;
 mod states;
+mod witnesses;
 
 #[cfg(test)]
 mod tests;
@@ -30,5 +33,7 @@ pub fn all() -> Vec<Box<dyn Checker>> {
         Box::new(shown::ShownStates::default()),
         Box::new(joins::Joins::default()),
         Box::new(changes::Changes::default()),
+        Box::new(witnesses::Witnesses::default()),
+        Box::new(recoverability::Recoverability::default()),
     ]
 }

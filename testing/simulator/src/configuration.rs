@@ -21,12 +21,13 @@ pub(crate) fn draw(
     for (position, (id, member)) in (0..).zip(&status.membership.members) {
         let priority =
             [0, 1, 1, 2, 3][random.index(5)].max(u32::from(lacks_voter && is_intact(*id)));
+        let priority = if member.witness { 0 } else { priority };
         let configured = Configured {
             id: i32::try_from(id.0).expect("a run has few members"),
             position,
             priority: priority.to_string(),
             election_priority: priority,
-            hidden: priority == 0 && random.chance(1, 2),
+            hidden: priority == 0 && !member.witness && random.chance(1, 2),
             ..Configured::default()
         };
         let record = configured_record(&member.context, &configured, status.is_non_voting(*id));

@@ -24,6 +24,8 @@ pub struct Machine {
     pub clock: SimulatedClock,
     /// The process, while it runs.
     pub node: Option<SimulatedNode>,
+    /// Its processes start as witnesses. This changes only while its disk is empty.
+    pub is_witness: bool,
     /// Counts the processes that ran here.
     pub incarnation: u64,
     /// The process stands still.
@@ -36,5 +38,10 @@ impl Machine {
     /// The member that runs here.
     pub fn member(&self) -> Option<NodeId> {
         self.node.as_ref().map(|node| node.replica().id())
+    }
+
+    /// The process, if it runs and is no witness.
+    pub fn data_node(&self) -> Option<&SimulatedNode> {
+        self.node.as_ref().filter(|_| !self.is_witness)
     }
 }

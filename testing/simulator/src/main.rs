@@ -1,6 +1,8 @@
 //! `cargo sim --seed N`: runs seeds and says what they found.
 #![forbid(unsafe_code)]
 
+mod recorded;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,19 +11,22 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use simulator::clock::Micros;
-use simulator::scenario::{self, Report, Settings, Workload};
+use simulator::scenario::{self, Outage, Report, Settings, Workload};
 
 const USAGE: &str = "\
 Runs clusters of production nodes on simulated time, network and disks.
 
 cargo sim [--seed N | --seeds A..B] [--workload W] [--case C] [--trace] [--nodes N] [--ops N] [--feature-level N] [--keep-going]
-          [--seconds N]
+          [--seconds N] [--witnesses]
 cargo sim prove [--within N] [--build-only] [FAULT…]
+cargo sim check FILE
 
   --seed N       runs one seed (0 if nothing is given)
   --seeds A..B   runs the seeds from A up to, not including, B
-  --workload W   runs only the workload `fixed`, `replay`, `search`, `divergence`, `cost`, `background` or `slowness`
-  --case C       limits the slowness run to a condition, target or pattern, such as `SlowSyncs` or `LossyLinks,Leader,Lasting`
+  --workload W   runs only the workload `fixed`, `replay`, `search`, `divergence`, `cost`, `background`, `slowness` or `outage`
+  --case C       limits the slowness run to a condition, target or pattern, such as `SlowSyncs` or `LossyLinks,Leader,Lasting`,
+                 or the outage run to a script, such as `FarBehind`
+  --witnesses    makes some voters witnesses, and runs `outage` in place of `cost` and `background`
   --trace        prints what happens
   --nodes N      begins with N voters instead of a number drawn from the seed
   --ops N        lets each client begin N operations
@@ -34,7 +39,20 @@ prove            breaks a copy of the sources on purpose, fault by fault (testin
                  is found
   --within N     by one of the first N seeds (2,000 if not given)
   --build-only   only prints the path of the copy's program, in which no fault is active by default
+
+check            checks a history that was recorded from real processes for linearizability
 ";
+
+const WORKLOADS: [(&str, Workload); 8] = [
+    ("fixed", Workload::Fixed),
+    ("replay", Workload::Replay),
+    ("search", Workload::Search),
+    ("divergence", Workload::Divergence),
+    ("cost", Workload::Cost),
+    ("background", Workload::Background),
+    ("slowness", Workload::Slowness),
+    ("outage", Workload::Outage),
+];
 
 struct Arguments {
     seeds: Range<u64>,
@@ -47,20 +65,12 @@ struct Arguments {
 fn parse() -> Result<Arguments, String> {
     let mut arguments = Arguments {
         seeds: 0..1,
-        workloads: vec![
-            ("fixed", Workload::Fixed),
-            ("replay", Workload::Replay),
-            ("search", Workload::Search),
-            ("divergence", Workload::Divergence),
-            ("cost", Workload::Cost),
-            ("background", Workload::Background),
-            ("slowness", Workload::Slowness),
-        ],
+        workloads: WORKLOADS.to_vec(),
         settings: Settings::default(),
         keep_going: false,
         seconds: None,
     };
-    let mut has_case = false;
+    let mut case = None;
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or(format!("{word} needs a value"));
@@ -84,14 +94,12 @@ fn parse() -> Result<Arguments, String> {
                 arguments.workloads.retain(|(name, _)| *name == wanted);
                 if arguments.workloads.is_empty() {
                     return Err(format!(
-                        "--workload is fixed, replay, search, divergence, cost, background or slowness, not {wanted}"
+                        "--workload is fixed, replay, search, divergence, cost, background, slowness or outage, not {wanted}"
                     ));
                 }
             }
-            "--case" => {
-                arguments.settings.cases = value()?.parse()?;
-                has_case = true;
-            }
+            "--case" => case = Some(value()?),
+            "--witnesses" => arguments.settings.has_witnesses = true,
             "--nodes" => arguments.settings.members = Some(number(value()?)? as usize),
             "--ops" => arguments.settings.operations = Some(number(value()?)? as u32),
             "--feature-level" => arguments.settings.feature_level = Some(number(value()?)? as u32),
@@ -101,8 +109,25 @@ fn parse() -> Result<Arguments, String> {
             other => return Err(format!("unknown argument {other}\n\n{USAGE}")),
         }
     }
-    if has_case && !matches!(arguments.workloads[..], [(_, Workload::Slowness)]) {
-        return Err("--case needs --workload slowness".to_owned());
+    let settings = &mut arguments.settings;
+    match (case, &arguments.workloads[..]) {
+        (None, _) => {}
+        (Some(case), [(_, Workload::Slowness)]) => settings.cases = case.parse()?,
+        (Some(case), [(_, Workload::Outage)]) => settings.outage = Some(case.parse()?),
+        (Some(_), _) => return Err("--case needs --workload slowness or outage".to_owned()),
+    }
+    arguments.workloads.retain(|(_, workload)| match workload {
+        Workload::Cost | Workload::Background => !settings.has_witnesses,
+        Workload::Outage => {
+            settings.has_witnesses || settings.outage.is_some_and(Outage::is_failover)
+        }
+        _ => true,
+    });
+    if arguments.workloads.is_empty() {
+        return Err(
+            "cost and background do not take --witnesses; outage needs it, unless --case is a failover"
+                .to_owned(),
+        );
     }
     Ok(arguments)
 }
@@ -160,8 +185,13 @@ fn prove(mut words: impl Iterator<Item = String>) -> Result<(), String> {
 }
 
 fn main() -> ExitCode {
-    if std::env::args().nth(1).as_deref() == Some("prove") {
-        return match prove(std::env::args().skip(2)) {
+    let subcommand = match std::env::args().nth(1).as_deref() {
+        Some("prove") => Some(prove(std::env::args().skip(2))),
+        Some("check") => Some(recorded::check(std::env::args().skip(2))),
+        _ => None,
+    };
+    if let Some(outcome) = subcommand {
+        return match outcome {
             Ok(()) => ExitCode::SUCCESS,
             Err(problem) => {
                 eprintln!("{problem}");

@@ -3,6 +3,7 @@
 mod background;
 mod costs;
 mod divergence;
+mod outages;
 mod slow_members;
 
 use std::collections::BTreeMap;
@@ -10,11 +11,13 @@ use std::collections::BTreeMap;
 use crate::Random;
 use crate::clock::Micros;
 use crate::faults::{Act, Fault, Injector, Plan, leader};
+use crate::machine::Machine;
 use crate::replay::Coverage;
 use crate::view::Checker;
 use crate::workload::{Mixed, check_state};
 use crate::world::{CheckResult, Clients, Event, Trace, World};
 
+pub use outages::Outage;
 pub use slow_members::{Cases, Recovery};
 
 /// How long a cluster may take to form.
@@ -48,6 +51,8 @@ pub enum Workload {
     Background,
     /// The fixed activities and writes whose latency must recover while a member is slow.
     Slowness,
+    /// The fixed activities and numbered inserts, during one scripted [`Outage`].
+    Outage,
 }
 
 /// What to run.
@@ -57,12 +62,16 @@ pub struct Settings {
     pub workload: Workload,
     /// Voters to begin with; drawn if not given.
     pub members: Option<usize>,
+    /// Whether some of the voters are witnesses. Cost and background runs have none.
+    pub has_witnesses: bool,
     /// The feature level of every member at the start.
     pub feature_level: Option<u32>,
     /// Operations of each client; drawn if not given.
     pub operations: Option<u32>,
     /// The cases among which the seed of a slowness run chooses.
     pub cases: Cases,
+    /// The script of an outage run; consecutive seeds enumerate them if not given.
+    pub outage: Option<Outage>,
     /// Whether to print what happens.
     pub prints: bool,
 }
@@ -80,7 +89,7 @@ pub struct Report {
     pub answered: u64,
     /// The cases that the workload reached.
     pub coverage: Coverage,
-    /// Measured by a slowness run whose fault hits the leader.
+    /// Measured by a slowness or outage run whose fault hits the leader.
     pub recovery: Option<Recovery>,
     /// What was found.
     pub finding: Option<String>,
@@ -108,9 +117,17 @@ pub fn run_planned(
         Workload::Cost => random = random.split("cost"),
         Workload::Background => random = random.split("background"),
         Workload::Slowness => random = random.split("slowness"),
+        Workload::Outage => random = random.split("outage"),
+    }
+    if settings.has_witnesses {
+        random = random.split("witnesses");
     }
     let mut planning = random.split("plan");
-    let mut plan = Plan::draw(&mut planning, settings.members);
+    let mut plan = if settings.has_witnesses {
+        Plan::draw_with_witnesses(&mut planning, settings.members)
+    } else {
+        Plan::draw(&mut planning, settings.members)
+    };
     if planning.chance(1, 4) {
         plan.acts.push(Act::Maintenance);
     }
@@ -125,7 +142,7 @@ pub fn run_planned(
             *level = REPLAY_FEATURE_LEVEL_MIN.max(*level);
         }
         // A member that cannot write its change history discards it, and the replay needs one copy.
-        if plan.members == 1 {
+        if plan.data_members() == 1 {
             (plan.faults).retain(|fault| !matches!(fault, Fault::FailedSync | Fault::DiskFull));
         }
     }
@@ -144,6 +161,10 @@ pub fn run_planned(
     }
     if settings.workload == Workload::Slowness {
         slow_members::adapt(&mut plan, settings.cases.of(seed));
+    }
+    let outage = settings.outage.unwrap_or(Outage::of(seed));
+    if settings.workload == Workload::Outage {
+        outages::adapt(&mut plan, outage);
     }
     change(&mut plan);
     let trace = Trace::new(settings.prints);
@@ -167,6 +188,13 @@ pub fn run_planned(
             ),
             2..5,
         ),
+        Workload::Outage => (
+            Mixed::new(
+                &mut workloads,
+                settings.operations.unwrap_or(outages::OPERATIONS),
+            ),
+            2..4,
+        ),
         // It has clients of its own.
         Workload::Cost => (Mixed::increments(0), 0..1),
     };
@@ -184,6 +212,9 @@ pub fn run_planned(
         Workload::Slowness => {
             let case = settings.cases.of(seed);
             slow_members::stages(&mut world, &plan, case, &mut faults, &mut recovery).err()
+        }
+        Workload::Outage => {
+            outages::stages(&mut world, &plan, outage, &mut faults, &mut recovery).err()
         }
         _ => stages(&mut world, &mut Injector::new(plan, faults)).err(),
     };
@@ -227,7 +258,11 @@ fn stages(world: &mut World, injector: &mut Injector) -> CheckResult {
             positions(world)
         ));
     }
-    judge_at_rest(world)
+    judge_at_rest(world)?;
+    if plan.witnesses > 0 {
+        outages::stop_each_voter(world)?;
+    }
+    Ok(())
 }
 
 /// Stops the clients, and checks the final state and their histories.
@@ -256,9 +291,16 @@ fn await_checksums(world: &mut World, leader: &state_machine::Reader) -> CheckRe
     if leader.checksum().is_none() {
         return Ok(());
     }
+    // Witnesses have no checksum, so a majority of the voters may be too few.
+    let nodes = || world.machines.iter().filter_map(Machine::data_node);
+    let is_running = |id| nodes().any(|node| node.replica().id() == id);
+    let mut writable = nodes().filter(|node| node.status().writable);
+    if writable.any(|node| !node.replica().membership().has_data_quorum(is_running)) {
+        return Ok(());
+    }
     let index = leader.applied_index();
     let verified = |world: &World| {
-        let nodes = world.machines.iter().filter_map(|it| it.node.as_ref());
+        let nodes = world.machines.iter().filter_map(Machine::data_node);
         nodes
             .filter(|node| node.indices().applied >= index && !node.status().removed)
             .all(|node| node.checksum_status().verified_index >= Some(index))
@@ -275,6 +317,7 @@ fn await_checksums(world: &mut World, leader: &state_machine::Reader) -> CheckRe
 fn form(world: &mut World, plan: Plan) -> CheckResult {
     for at in 0..plan.members {
         world.add_machine(at == 0, plan.feature_levels[at]);
+        world.machines[at].is_witness = at >= plan.data_members();
         world.hosts[at].priority = plan.priorities[at];
         world.plan_start(1_000 * (at as Micros + 1), at);
     }
@@ -313,7 +356,7 @@ fn is_at_rest(world: &World) -> bool {
                 node.replica().id() == *id
                     && node.indices().applied == last.index.0
                     && node.replica().last() == last
-                    && node.status().caught_up
+                    && (node.status().caught_up || machine.is_witness)
             })
         })
     };
@@ -331,11 +374,13 @@ fn positions(world: &World) -> String {
             let voters: Vec<u64> = replica.membership().voters.iter().map(|id| id.0).collect();
             let members: Vec<u64> = replica.membership().members.keys().map(|id| id.0).collect();
             format!(
-                "machine {} is member {} {:?} term {} last {} commit {} applied {} voters {voters:?} of {members:?}",
+                "machine {} is {} {} {:?} term {} log {}..{} commit {} applied {} voters {voters:?} of {members:?}",
                 machine.index,
+                if machine.is_witness { "witness" } else { "member" },
                 replica.id(),
                 replica.role(),
                 replica.term(),
+                replica.first_index(),
                 replica.last().index,
                 replica.commit(),
                 node.indices().applied,
@@ -353,7 +398,9 @@ fn compare(world: &World) -> CheckResult {
     let members = leader.replica().committed_membership().members.clone();
     let mut first: Option<(usize, BTreeMap<String, [u8; 16]>)> = None;
     for machine in &world.machines {
-        let Some(node) = &machine.node else { continue };
+        let Some(node) = machine.data_node() else {
+            continue;
+        };
         if !members.contains_key(&node.replica().id()) {
             continue;
         }

@@ -9,3 +9,4 @@ mod rolling_upgrade;
 mod searches;
 mod seeds;
 mod serial_replay;
+mod witnesses;

@@ -12,7 +12,7 @@ use node::{ChangeBatch, HistoryError};
 
 use state_machine::{Change, ChangeKind, ChangedEntry, Layout, Namespace, Snapshot};
 
-use crate::machine::SimulatedNode;
+use crate::machine::{Machine, SimulatedNode};
 use crate::view::{CheckResult, Checker, Consumed, WorldView};
 use crate::workload::DATABASE;
 
@@ -42,7 +42,7 @@ impl Checker for Changes {
     }
 
     fn stepped(&mut self, view: &WorldView<'_>, machine: usize) -> CheckResult {
-        let Some(node) = &view.machines[machine].node else {
+        let Some(node) = view.machines[machine].data_node() else {
             return Ok(());
         };
         let seen = self.seen.get(&machine).copied().unwrap_or_default();
@@ -54,12 +54,12 @@ impl Checker for Changes {
 
     fn at_rest(&mut self, view: &WorldView<'_>) -> CheckResult {
         for machine in view.machines {
-            if let Some(node) = &machine.node {
+            if let Some(node) = machine.data_node() {
                 self.read(node, machine.index)?;
             }
         }
         self.check_times()?;
-        let mut running = view.machines.iter().filter_map(|it| it.node.as_ref());
+        let mut running = view.machines.iter().filter_map(Machine::data_node);
         match running.next() {
             Some(node) => self.rebuild(&node.reader().snapshot()),
             None => Ok(()),

@@ -16,7 +16,7 @@ pub(super) struct Joins {
 
 impl Checker for Joins {
     fn stepped(&mut self, view: &WorldView<'_>, machine: usize) -> CheckResult {
-        let Some(node) = &view.machines[machine].node else {
+        let Some(node) = view.machines[machine].data_node() else {
             return Ok(());
         };
         let replica = node.replica();

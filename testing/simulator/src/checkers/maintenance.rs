@@ -1,5 +1,6 @@
 //! A member in maintenance mode starts no election, unless the cluster may need its log: since it
-//! last heard from a leader, it has refused a pre-vote or had to probe as a voter of priority 0.
+//! last heard from a leader, it has refused a pre-vote, had to probe as a voter of priority 0, or
+//! learned that a witness has no leader either.
 
 use std::collections::BTreeMap;
 
@@ -39,6 +40,12 @@ impl Checker for Maintenance {
             member.needed_until = EVERY_TERM;
         }
         Ok(())
+    }
+
+    fn delivered(&mut self, envelope: &Envelope) {
+        if let Message::WitnessOffer { .. } = envelope.message {
+            self.0.entry(envelope.to).or_default().needed_until = EVERY_TERM;
+        }
     }
 
     fn sent(&mut self, envelope: &Envelope) -> CheckResult {

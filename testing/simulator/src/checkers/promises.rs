@@ -293,7 +293,7 @@ impl Promises {
 }
 
 /// The rule itself, not the code under test: a majority of the voters and, while joint, one of the former voters.
-fn has_quorum(membership: &Membership, agrees: impl Fn(NodeId) -> bool) -> bool {
+pub(super) fn has_quorum(membership: &Membership, agrees: impl Fn(NodeId) -> bool) -> bool {
     let majority = |voters: &BTreeSet<NodeId>| {
         let agreeing = voters.iter().filter(|id| agrees(**id)).count();
         agreeing > voters.len() / 2

@@ -21,7 +21,7 @@ impl Checker for ShownStates {
     }
 
     fn stepped(&mut self, view: &WorldView<'_>, machine: usize) -> CheckResult {
-        let Some(node) = &view.machines[machine].node else {
+        let Some(node) = view.machines[machine].data_node() else {
             return Ok(());
         };
         let status = node.status();

@@ -35,7 +35,7 @@ impl Checker for States {
     }
 
     fn stepped(&mut self, view: &WorldView<'_>, machine: usize) -> CheckResult {
-        let Some(node) = &view.machines[machine].node else {
+        let Some(node) = view.machines[machine].data_node() else {
             return Ok(());
         };
         // No simulated fault changes what apply writes, so every alarm is a finding.
@@ -64,7 +64,9 @@ impl Checker for States {
 
     fn at_rest(&mut self, view: &WorldView<'_>) -> CheckResult {
         for machine in view.machines {
-            let Some(node) = &machine.node else { continue };
+            let Some(node) = machine.data_node() else {
+                continue;
+            };
             let snapshot = node.reader().snapshot();
             self.compare(&snapshot, machine.index)?;
             check_indexes(node, &snapshot)?;

@@ -77,7 +77,7 @@ impl Features {
 }
 
 pub(super) fn adapt(plan: &mut Plan) {
-    plan.members = 1;
+    (plan.members, plan.witnesses) = (1, 0);
     plan.non_voters = 0;
     plan.feature_levels.fill(node::FEATURE_LEVEL);
     plan.priorities.fill(1);

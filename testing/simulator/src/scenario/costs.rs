@@ -51,7 +51,7 @@ const REST_MICROS_MAX: u64 = 4_000;
 /// Shrinks the cluster, because the cost of a write does not depend on it.
 pub(super) fn adapt(plan: &mut Plan, seed: u64) {
     plan.members = if is_oversized(seed) { 1 } else { 2 };
-    plan.non_voters = 0;
+    (plan.witnesses, plan.non_voters) = (0, 0);
     let is_held = seed % HELD_PERIOD == 1;
     (plan.feature_levels).fill(if is_held {
         FEATURE_LEVEL_RESULTS

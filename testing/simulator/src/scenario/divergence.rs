@@ -2,7 +2,9 @@
 //!
 //! Either clients write that document together with others, or only the background comparison reads
 //! it. While just a bare majority runs, no write may be acknowledged after the mismatch is seen. In
-//! the end, that member alone must have been resynced, with its old copy kept.
+//! the end, that member alone must have been resynced, with its old copy kept. Witnesses have no
+//! checksum, so they must neither end the suspension nor delay the resync. With two data members,
+//! neither is outvoted, and the operator replaces the altered one.
 
 use bson::{RawDocumentBuf, rawdoc};
 use state_machine::{Command, Operation, Statement, WriteCommand};
@@ -11,7 +13,7 @@ use super::{PROGRESS_MAX, compare, form, is_at_rest, nothing, positions};
 use crate::Random;
 use crate::clock::Micros;
 use crate::faults::{Plan, leader};
-use crate::machine::SimulatedNode;
+use crate::machine::{Machine, SimulatedNode};
 use crate::workload::increments::{ALTERED, DOCUMENTS, collection};
 use crate::world::{CheckResult, Death, World};
 
@@ -42,7 +44,7 @@ pub(super) fn stages(world: &mut World, plan: &Plan, random: &mut Random) -> Che
     let victim = if random.chance(2, 3) {
         leading
     } else {
-        random.index(plan.members)
+        random.index(plan.data_members())
     };
     alter(world, victim);
 
@@ -55,20 +57,27 @@ pub(super) fn stages(world: &mut World, plan: &Plan, random: &mut Random) -> Che
         }
     } else {
         world.begin_clients();
-        if random.chance(2, 3) {
-            let others = (0..plan.members).filter(|at| ![victim, leading].contains(at));
-            let minority: Vec<usize> = others.take((plan.members - 1) / 2).collect();
+        if random.chance(2, 3) && plan.data_members() > 2 {
+            let others = (0..plan.data_members()).filter(|at| ![victim, leading].contains(at));
+            let minority: Vec<usize> = others.take((plan.data_members() - 1) / 2).collect();
             expect_suspension(world, &minority)?;
         }
     }
 
     let old_id = world.machines[victim].member();
+    let is_outvoted = plan.data_members() > 2;
+    if !is_outvoted {
+        world.hosts[victim].is_altered = false;
+        expect_suspension(world, &[])?;
+        world.die(victim, Death::PowerLost)?;
+        world.wipe(victim);
+    }
     until(world, "the altered member is not resynced", |world| {
         world.machines[victim].member() > old_id
     })?;
     world.clients.stopped = true;
     until(world, "the members do not come to rest", is_at_rest)?;
-    if node_at(world, victim).space().diverged_copies != 1 {
+    if node_at(world, victim).space().diverged_copies != u64::from(is_outvoted) {
         return Err("the outvoted copy is not kept".to_owned());
     }
     compare(world)?;
@@ -83,7 +92,8 @@ fn expect_suspension(world: &mut World, minority: &[usize]) -> CheckResult {
         world.die(*at, Death::Killed)?;
     }
     until(world, "the mismatch is not seen", |world| {
-        nodes(world).all(|it| !it.checksum_status().mismatches.is_empty())
+        nodes(world).count() > 1
+            && nodes(world).all(|it| !it.checksum_status().mismatches.is_empty())
     })?;
     let mut acknowledged = [0; 2];
     for count in &mut acknowledged {
@@ -153,8 +163,9 @@ fn until(world: &mut World, failure: &str, is_over: impl FnMut(&World) -> bool) 
     Err(format!("{failure}: {}", positions(world)))
 }
 
+/// The running data members.
 fn nodes(world: &World) -> impl Iterator<Item = &SimulatedNode> {
-    world.machines.iter().filter_map(|it| it.node.as_ref())
+    world.machines.iter().filter_map(Machine::data_node)
 }
 
 fn node_at(world: &World, at: usize) -> &SimulatedNode {

@@ -262,17 +262,26 @@ impl MeasuredCluster<'_> {
             ));
         }
         let cause = self.case.kind.cause().filter(|_| elapsed >= WITHDRAWAL_MAX);
-        for at in 0..self.world.machines.len() {
-            match (sick.contains(&at), offers_reads(self.world, at)) {
+        // Without a healthy secondary, a sick member stays listed, and only reports its sickness.
+        let leading = leader(self.world);
+        let is_substitute = |at| !sick.contains(&at) && Some(at) != leading;
+        let has_substitute = data_machines(self.world).any(is_substitute);
+        for at in data_machines(self.world) {
+            let named = self.world.database(at).and_then(|it| it.status().unhealthy);
+            let is_in_rotation =
+                offers_reads(self.world, at) && (has_substitute || named.is_none());
+            match (sick.contains(&at), is_in_rotation) {
                 (true, true) if cause.is_some() => {
                     return Err(format!("sick machine {at} is in the read rotation"));
                 }
                 // A leader's verdict can come before the slowest probe has enough samples.
-                (true, false) if cause.is_some() && keeps_leader && !self.case.is_intermittent => {
-                    let named = self.world.database(at).and_then(|it| it.status().unhealthy);
-                    if named != cause {
-                        return Err(format!("sick machine {at} names the cause {named:?}"));
-                    }
+                (true, false)
+                    if cause.is_some()
+                        && keeps_leader
+                        && !self.case.is_intermittent
+                        && named != cause =>
+                {
+                    return Err(format!("sick machine {at} names the cause {named:?}"));
                 }
                 (false, false) => {
                     return Err(format!("healthy machine {at} has left the read rotation"));
@@ -304,7 +313,7 @@ impl MeasuredCluster<'_> {
         let may_lead =
             |at: usize, case: Case| at == PREFERRED || case.target != Target::PreferredLeader;
         loop {
-            let absent = (0..self.world.machines.len()).find(|at| !offers_reads(self.world, *at));
+            let absent = data_machines(self.world).find(|at| !offers_reads(self.world, *at));
             let problem = match absent {
                 Some(at) => format!("machine {at} does not return to the read rotation"),
                 None if leader(self.world).is_some_and(|at| may_lead(at, self.case)) => {
@@ -336,6 +345,10 @@ fn median(samples: &[Sample]) -> Option<Micros> {
     latencies.get(samples.len() / 2).copied()
 }
 
+fn data_machines(world: &World) -> impl Iterator<Item = usize> {
+    (0..world.machines.len()).filter(|at| !world.machines[*at].is_witness)
+}
+
 /// Whether drivers would select the member for reads.
 fn offers_reads(world: &World, at: usize) -> bool {
     let view = world.database(at).map(|it| it.view());
@@ -347,15 +360,15 @@ fn highest_term(world: &World) -> u64 {
     nodes.map(|node| node.replica().term().0).max().unwrap_or(0)
 }
 
-/// Whether a voter reaches a majority. A phase of an intermittent partition can end before a log
-/// fetch begins, so there the logs of that majority must be no newer than the voter's.
+/// Whether a data member reaches a majority. A phase of an intermittent partition can end before a
+/// log fetch begins, so there the logs of that majority must be no newer than the voter's.
 fn has_electable_voter(world: &World, case: Case) -> bool {
     let members = world.machines.len();
     let log_end = |at: usize| {
         let last = world.machines[at].node.as_ref()?.replica().last();
         Some((last.term, last.index))
     };
-    (0..members).any(|candidate| {
+    data_machines(world).any(|candidate| {
         let votes = |at: &usize| {
             !world.network.is_cut(candidate, *at)
                 && (!case.is_intermittent || log_end(*at) <= log_end(candidate))

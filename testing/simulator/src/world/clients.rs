@@ -183,6 +183,12 @@ impl World {
                 _ if self.clients.state(attempt).is_none() => {}
                 Err(_) => self.hosts[at].requests.push((attempt, pending)),
                 Ok(Err(finding)) => return Err(format!("machine {at}: {finding}")),
+                Ok(Ok(Outcome::Done(answer)))
+                    if self.machines[at].is_witness
+                        && !matches!(answer, Answer::Aborted | Answer::Unsupported) =>
+                {
+                    return Err(format!("the witness on machine {at} answers {answer:?}"));
+                }
                 Ok(Ok(outcome)) => {
                     let node = self.machines[at].node.as_ref();
                     let leader = node.and_then(|node| self.place(node.status().leader?));

@@ -77,6 +77,12 @@ impl World {
             let process = *process;
             match response.try_recv() {
                 Err(TryRecvError::Empty) if self.now < *deadline => return Ok(()),
+                Ok(Ok(_)) if self.runs(process) && self.machines[process.machine].is_witness => {
+                    let at = process.machine;
+                    return Err(format!(
+                        "the witness on machine {at} serves a change stream"
+                    ));
+                }
                 Ok(Ok(batch)) if !is_lost => self.receive(number, process, batch),
                 Ok(Err(refusal)) => self.refused(number, refusal)?,
                 _ => {}

@@ -26,7 +26,7 @@ impl World {
                     meta,
                     source,
                     done,
-                } => self.begin_stream(at, to, meta, source, done),
+                } => self.begin_stream(at, to, meta, source, done)?,
             }
         }
         Ok(())

@@ -320,7 +320,7 @@ impl World {
         for checker in &mut self.checkers {
             checker.stepped(&view, at)?;
         }
-        let node = self.machines[at].node.as_ref();
+        let node = self.machines[at].data_node();
         node.map_or(Ok(()), |node| self.clients.workload.observe(node))
     }
 

@@ -169,6 +169,7 @@ impl World {
             engines,
             clock,
             node: None,
+            is_witness: false,
             incarnation: 0,
             paused: false,
             maintenance_since: None,
@@ -195,6 +196,11 @@ impl World {
         config.feature_level = host.feature_level;
         config.priority = host.priority;
         config.non_voting = host.non_voting;
+        config.witness = self.machines[at].is_witness;
+        if config.witness {
+            // As in production, it starts with the last segments and indexes the rest later.
+            config.log_bytes_read_at_start = config.log_segment_bytes;
+        }
         if self.settings.trims_history && self.births.chance(1, 2) {
             config.history.bytes = self.births.below(TRIMMED_HISTORY_BYTES_MAX);
         }
@@ -432,6 +438,13 @@ impl World {
         host.wiped = true;
         host.damaged = None;
         host.disk_full = false;
+    }
+
+    /// Shrinks a machine's disk until only `free_bytes` are left.
+    pub fn limit_disk(&mut self, at: usize, free_bytes: u64) {
+        let disk = &self.machines[at].disk;
+        disk.limit_capacity(Some(disk.used_bytes() + free_bytes));
+        self.hosts[at].disk_full = true;
     }
 
     /// The process stands still until it is resumed.

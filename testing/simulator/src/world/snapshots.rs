@@ -19,10 +19,21 @@ impl World {
         meta: Box<SnapshotMeta>,
         source: SnapshotSource,
         done: SnapshotDone,
-    ) {
+    ) -> CheckResult {
+        if self.machines[at].is_witness {
+            return Err(format!("the witness on machine {at} sends a snapshot"));
+        }
+        if meta
+            .membership
+            .members
+            .get(&to)
+            .is_some_and(|it| it.witness)
+        {
+            return Err(format!("machine {at} sends its data to witness {to}"));
+        }
         let Some(target) = self.hosts[at].peers.0.machine_of(to) else {
             done(false);
-            return;
+            return Ok(());
         };
         let number = self.next_stream;
         self.next_stream += 1;
@@ -44,6 +55,7 @@ impl World {
         self.streams.insert(number, stream);
         let after = self.network.delay();
         self.plan(after, Event::Stream(number));
+        Ok(())
     }
 
     pub(super) fn advance_stream(&mut self, number: u64) -> CheckResult {

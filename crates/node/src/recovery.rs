@@ -110,6 +110,7 @@ pub(crate) fn recover<D: Disk>(
         WriteAheadLog::open_examined(found, log_options(config, &identity.directory), &held)?;
     if identity.witness {
         log.use_thin_index();
+        log.keep_room_for_release();
     }
     if let Some(dropped) = &found.dropped {
         config.notices.warn(

@@ -32,6 +32,7 @@
 //! buffered records stay buffered, and the call can be retried. Segments are preallocated, so a
 //! full disk is usually detected while preparing the next segment, when
 //! [`WriteAheadLog::housekeep`] still has a whole segment in reserve.
+//! [`WriteAheadLog::release_prefix`] frees old segments even while records wait for space.
 //!
 //! `docs/internals/file_format.md` specifies the format. This crate knows nothing of Raft.
 

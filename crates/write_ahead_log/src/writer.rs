@@ -1,6 +1,7 @@
 //! The log's single writer.
 
 mod invariants;
+mod release;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -49,6 +50,11 @@ pub struct WriteAheadLog<D: Disk> {
     /// tail segment.
     buffer: Vec<u8>,
     records: u32,
+    /// The bytes and records at the start of `buffer` that are not the caller's: the headers, and
+    /// what a new segment carries forward.
+    preamble: (usize, u32),
+    /// The bytes that a batch leaves free in its segment; see `release`.
+    spared_bytes: usize,
     /// Each group's start position and last index, including buffered records.
     ends: BTreeMap<u64, End>,
     /// The first fatal error; all later operations fail.
@@ -122,6 +128,8 @@ impl<D: Disk> WriteAheadLog<D> {
             refused_at_tail: false,
             buffer: vec![0; BATCH_HEADER_BYTES],
             records: 0,
+            preamble: (BATCH_HEADER_BYTES, 0),
+            spared_bytes: 0,
             poison: None,
             fsyncs: 0,
             written_bytes: 0,
@@ -389,7 +397,7 @@ impl<D: Disk> WriteAheadLog<D> {
 
     fn write_batch(&mut self) -> Result<(), WalError> {
         let padded = self.buffer.len().next_multiple_of(BATCH_ALIGNMENT);
-        let needed = (padded + MARK_BYTES) as u64;
+        let needed = (padded + MARK_BYTES + self.spared_bytes) as u64;
         match &mut self.tail {
             // Retry of a segment's first batch, whose write failed. The batch may have grown since,
             // so the segment may need extending.
@@ -436,6 +444,7 @@ impl<D: Disk> WriteAheadLog<D> {
         self.publish(body_at, offset);
         self.check_after_sync();
         self.records = 0;
+        self.preamble = (BATCH_HEADER_BYTES, 0);
         self.buffer.truncate(BATCH_HEADER_BYTES);
         // A large batch is usually followed by another, for which fresh pages would cost more than the copy.
         if unpadded < BUFFER_BYTES_KEPT || self.buffer.capacity() > LARGE_BUFFER_BYTES_KEPT {
@@ -462,8 +471,10 @@ impl<D: Disk> WriteAheadLog<D> {
         let carried = carry_forward(&self.published.read().groups, &mut buffer, seed);
         let mut at = buffer.len();
         let length = at + self.buffer.len() - BATCH_HEADER_BYTES;
-        let needed = (length.next_multiple_of(BATCH_ALIGNMENT) + MARK_BYTES) as u64;
+        let needed =
+            (length.next_multiple_of(BATCH_ALIGNMENT) + MARK_BYTES + self.spared_bytes) as u64;
         let prepared = self.segments.take(sequence, needed)?;
+        self.preamble = (at, carried);
         self.buffer.splice(..BATCH_HEADER_BYTES, buffer);
         for _ in 0..self.records {
             at += reseal_record(seed, &mut self.buffer[at..]);

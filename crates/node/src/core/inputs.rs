@@ -94,6 +94,10 @@ impl Core {
 
             // The log.
             Event::Durable(position) => self.durable(position),
+            // A reset has overtaken this truncation, which may be above the floor.
+            Event::LogRemoved(it) if self.is_witness() && it.index < self.replica.first_index() => {
+                return;
+            }
             Event::LogRemoved(position) => Input::LogCompacted(position),
             Event::Fetched { to, entries } => Input::EntriesFetched { to, entries },
             Event::Archived(index) => return self.archived(index, out),

@@ -6,7 +6,7 @@
 //! the leader admits a command only while the other voters could commit it without that witness.
 //! The reserve therefore takes one round of commands, however long the witness stays full.
 
-use consensus::{LogIndex, NodeId, RoleName, WitnessReset};
+use consensus::{LogIndex, LogPosition, NodeId, RoleName, WitnessReset};
 
 use super::{Core, Outputs};
 use crate::events::{ApplyWork, BackgroundWork, LogWork, ProposeOutcome};
@@ -23,6 +23,8 @@ pub(super) struct Witnesses {
     /// Whether this member is one.
     is_own_role: bool,
     ticks_to_measure: u32,
+    /// On a witness: the last position that its engine has flushed.
+    flushed: Option<LogPosition>,
     /// On the leader: the full witness that a commit would need, and for how many ticks.
     needed_full: Option<(NodeId, u32)>,
 }
@@ -31,6 +33,7 @@ impl Core {
     /// Makes this the core of a witness. Must be called before anything is processed.
     pub fn become_witness(&mut self) {
         self.witnesses.is_own_role = true;
+        self.witnesses.flushed = self.position_at(self.flushed);
     }
 
     pub fn is_witness(&self) -> bool {
@@ -76,14 +79,26 @@ impl Core {
     /// the log worker holds the WAL's reset back until the engine has flushed the position.
     pub(super) fn reset_witness(&mut self, reset: WitnessReset, out: &mut Outputs) {
         assert!(self.is_witness(), "a data member would skip entries");
+        // The flush may need the space of the old log, which every data voter has.
+        out.log
+            .extend(self.witnesses.flushed.map(LogWork::RemovePrefix));
         out.apply.push(ApplyWork::ResetWitness(reset));
     }
 
     /// Wakes the log worker, if it may be waiting for this flush.
-    pub(super) fn witness_flushed(&self, index: LogIndex, out: &mut Outputs) {
-        if self.is_witness() && index == self.removed {
+    pub(super) fn witness_flushed(&mut self, index: LogIndex, out: &mut Outputs) {
+        if !self.is_witness() {
+            return;
+        }
+        self.witnesses.flushed = self.position_at(index).or(self.witnesses.flushed);
+        if index == self.removed {
             out.log.push(LogWork::LookForSpace);
         }
+    }
+
+    fn position_at(&self, index: LogIndex) -> Option<LogPosition> {
+        let term = self.replica.term_at(index)?;
+        Some(LogPosition { index, term })
     }
 
     // ---- the leader ----

@@ -262,6 +262,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             sync_report: FullDiskReporter::new(StoragePart::Log, core),
             segments_report: FullDiskReporter::new(StoragePart::Segments, core),
             installed: Box::new(move |index| Ok(engine_dirs::installed(&disk, &root, index)?)),
+            releases_at_once: self.config.witness,
             is_state_durable: Box::new(move |index| {
                 (flushing.as_ref())
                     .is_none_or(|it| it.read().engine().durable_version() >= Some(index.0))

@@ -51,6 +51,9 @@ pub(crate) struct LogWorker<D: Disk> {
     /// Whether the state at this index is durable, so that the WAL may be reset to it. A witness
     /// flushes that state concurrently, and [`LogWork::LookForSpace`] follows the flush.
     pub is_state_durable: Box<dyn Fn(LogIndex) -> bool + Send>,
+    /// Whether truncations overtake the entries that wait for disk space. A witness has nothing
+    /// else to free.
+    pub releases_at_once: bool,
 }
 
 /// The work that is completed once the next sync succeeds.
@@ -62,6 +65,8 @@ pub(crate) struct PendingSync {
     last_index: Option<LogIndex>,
     then_send: Vec<Envelope>,
     removals: Vec<LogPosition>,
+    /// Outlasts the sync; see [`LogWorker::release`].
+    release: Option<LogPosition>,
 }
 
 impl PendingSync {
@@ -123,12 +128,20 @@ impl<D: Disk> LogWorker<D> {
                     }
                     self.pending.then_send.extend(then_send);
                 }
+                LogWork::RemovePrefix(through) if self.releases_at_once => {
+                    self.pending.release = Some(through);
+                }
                 LogWork::RemovePrefix(through) => self.pending.removals.push(through),
                 LogWork::LookForSpace => looks = true,
             }
         }
+        if self.releases_at_once {
+            self.release()?;
+        }
         if looks {
             self.log.give_back_spares()?;
+            // A full witness counts its segments, and may have no sync until it sees fewer.
+            self.gauges.log.set(self.log.stats());
         }
         let reset_to = self.pending.reset_to;
         let awaits_state = reset_to.is_some_and(|it| !(self.is_state_durable)(it.index));
@@ -149,9 +162,25 @@ impl<D: Disk> LogWorker<D> {
         Ok(looks)
     }
 
+    /// Carries out a witness's truncation. If even that finds no space, each later round retries.
+    fn release(&mut self) -> Result<(), Fault> {
+        let Some(through) = self.pending.release else {
+            return Ok(());
+        };
+        let released = self.log.release_prefix(self.group.0, start_of(through));
+        match released {
+            Err(error) if error.is_disk_full() => return Ok(()),
+            released => released?,
+        }
+        self.pending.release = None;
+        self.core.push(Event::LogRemoved(through));
+        Ok(())
+    }
+
     /// Completes the work that waited for the sync.
     fn synced(&mut self) -> Result<(), Fault> {
         let done = std::mem::take(&mut self.pending);
+        self.pending.release = done.release;
         if let Some(position) = done.synced_up_to {
             assert!(
                 !self.log.is_dirty(),

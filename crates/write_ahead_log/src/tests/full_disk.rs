@@ -286,3 +286,37 @@ fn first_segment_sectors(disk: &SimulatedDisk) -> Vec<Option<Vec<u8>>> {
     };
     sectors.map(read).collect()
 }
+
+#[test]
+fn a_release_frees_segments_while_a_batch_waits_for_space() {
+    for entry_bytes in [1, 333, 3_000, 9_000] {
+        let disk = SimulatedDisk::new(1);
+        let (mut log, _) = open(&disk);
+        log.keep_room_for_release();
+        disk.limit_capacity(Some(100_000));
+        let payload = |index: u64| -> Vec<u8> {
+            let noise = |at: u64| (at + index).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            let mixed = |at| noise(at).wrapping_mul(noise(at) >> 29 | 1).to_be_bytes()[0];
+            (0..entry_bytes).map(mixed).collect()
+        };
+        let refused = (1..).find(|index| {
+            log.append(1, *index, &[&payload(*index)]).unwrap();
+            let synced = log.sync();
+            while matches!(log.housekeep(), Ok(true)) {}
+            synced.is_err()
+        });
+        let last = refused.unwrap();
+        let start = Start {
+            index: last - 2,
+            tag: 1,
+        };
+        log.release_prefix(1, start).unwrap();
+        while matches!(log.housekeep(), Ok(true)) {}
+        log.give_back_spares().unwrap();
+        log.sync().unwrap();
+        disk.crash();
+        let group = open(&disk).1.groups.remove(&1).unwrap();
+        assert_eq!((group.start, group.entries.len()), (start, 2));
+        assert_eq!(group.entries[1].payload, payload(last));
+    }
+}

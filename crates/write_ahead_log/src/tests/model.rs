@@ -22,6 +22,10 @@ enum Step {
         group: u64,
         share: u8,
     },
+    Release {
+        group: u64,
+        share: u8,
+    },
     Sync,
     FailingSync,
     CrashInSync,
@@ -51,6 +55,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (group.clone(), any::<u8>()).prop_map(|(group, byte)| Step::SetState { group, byte }),
         1 => (group.clone(), any::<u8>()).prop_map(|(group, ahead)| Step::Reset { group, ahead }),
         2 => (group.clone(), any::<u8>()).prop_map(|(group, share)| Step::RemovePrefix { group, share }),
+        4 => (group.clone(), any::<u8>()).prop_map(|(group, share)| Step::Release { group, share }),
         8 => Just(Step::Sync),
         1 => Just(Step::FailingSync),
         2 => Just(Step::CrashInSync),
@@ -166,6 +171,47 @@ impl Run {
         }
     }
 
+    /// Releases a share of the entries that are the same in the synced and the buffered log.
+    fn release(&mut self, id: u64, share: u8) {
+        let (Some(synced), Some(buffered)) = (self.synced.get(&id), self.buffered.get(&id)) else {
+            return;
+        };
+        let pairs = synced.entries.iter().zip(&buffered.entries);
+        let common = pairs.take_while(|(old, new)| old == new).count();
+        let removed = common * usize::from(share) / 255;
+        // Short payloads repeat, so they could hide an overwrite or a reset.
+        let is_unique = |entry: &RecoveredEntry| entry.payload.len() > 4 && entry.payload[1] != 7;
+        if removed == 0
+            || synced.start != buffered.start
+            || !is_unique(&synced.entries[removed - 1])
+        {
+            return;
+        }
+        let index = synced.start.index + removed as u64;
+        let start = Start { index, tag: 9 };
+        let cut = |state: &mut State| {
+            let group = state.get_mut(&id).unwrap();
+            group.start = start;
+            group.entries.drain(..removed);
+        };
+        let log = self.log.as_mut().unwrap();
+        log.keep_room_for_release();
+        match log.release_prefix(id, start) {
+            Ok(()) if log.reader().start(id) == start => {
+                cut(&mut self.synced);
+                cut(&mut self.buffered);
+                self.attempted.clear();
+            }
+            Ok(()) => {}
+            Err(error) => {
+                assert!(error.is_disk_full(), "{error}");
+                let mut attempt = copy(&self.synced);
+                cut(&mut attempt);
+                self.attempted.push(attempt);
+            }
+        }
+    }
+
     fn write_or_read(&mut self, step: &Step) {
         let payload = match step {
             Step::Append { len, .. } => self.payload(*len),
@@ -226,6 +272,7 @@ impl Run {
                     self.attempted.push(copy(&self.buffered));
                 }
             },
+            Step::Release { group, share } => self.release(*group, *share),
             Step::Thin => log.use_thin_index(),
             Step::Housekeep => match log.housekeep() {
                 Ok(_) => {}

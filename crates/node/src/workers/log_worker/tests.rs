@@ -77,6 +77,7 @@ fn worker_on(disk: &SimulatedDisk) -> (LogWorker<SimulatedDisk>, Arc<Watched>) {
         segments_report: FullDiskReporter::new(StoragePart::Segments, &core),
         installed: Box::new(|_| Ok(())),
         is_state_durable: Box::new(|_| true),
+        releases_at_once: false,
     };
     (worker, peers)
 }

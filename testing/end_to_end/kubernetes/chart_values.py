@@ -69,7 +69,7 @@ def users(release: Release) -> None:
         release.apply("auth.usernames={app,other}")
 
 
-def scrape(release: Release, ordinal: int, with_token: bool) -> tuple[int, str]:
+def scrape(release: Release, ordinal: int | str, with_token: bool) -> tuple[int, str]:
     """Requests the metrics as the ServiceMonitor tells Prometheus to."""
     monitor, service = release.object("servicemonitor", NAME)["spec"], release.object("service", f"{NAME}-metrics")
     assert monitor["selector"]["matchLabels"].items() <= service["metadata"]["labels"].items()

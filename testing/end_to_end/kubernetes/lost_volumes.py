@@ -18,13 +18,11 @@ from release import NAME, Release
 from writer import Writer, writes
 
 
-def data_directory(release: Release, ordinal: int) -> Path:
+def data_directory(release: Release, ordinal: int | str) -> Path:
     return Path(VOLUMES, release.object("pvc", f"datadir-{NAME}-{ordinal}")["spec"]["volumeName"], "data")
 
 
-def destroy(release: Release, *ordinals: int) -> None:
-    """Empties the members' volumes and kills them, so that they neither step down nor upload their last writes."""
-    directories = [data_directory(release, it) for it in ordinals]
+def process_ids(release: Release, *ordinals: int | str) -> list[int]:
     flags = [f"--advertise={NAME}-{it}.{NAME}-headless.{release.namespace}." for it in ordinals]
     servers = []
     # This /proc has only the sandbox's processes.
@@ -32,6 +30,17 @@ def destroy(release: Release, *ordinals: int) -> None:
         with contextlib.suppress(OSError):
             servers += [int(command.name) for flag in flags if flag in (command / "cmdline").read_text()]
     assert len(servers) == len(ordinals), servers
+    return servers
+
+
+def kill(release: Release, *ordinals: int | str) -> None:
+    for server in process_ids(release, *ordinals):
+        os.kill(server, signal.SIGKILL)
+
+
+def destroy(release: Release, *ordinals: int | str) -> None:
+    """Empties the members' volumes and kills them, so that they neither step down nor upload their last writes."""
+    directories, servers = [data_directory(release, it) for it in ordinals], process_ids(release, *ordinals)
     for server in servers:
         os.kill(server, signal.SIGSTOP)
     for directory in directories:

@@ -15,14 +15,15 @@ from procedures import bad_setting, install_and_drain, manifests, password, scal
 from processes import LOGS
 from release import Release
 from sandbox import CGROUPS, run_confined
+from witnesses import witness, witness_layouts, witness_tls
 
 # The longest come first.
 SCENARIOS = {it.__name__: it for it in (
-    all_volumes, bad_setting, scaling, existing_secrets, two_volumes, one_volume, upgrade, password, tls, single_member, defaults,
-    users, pod_additions, manifests, install_and_drain, ipv6,
+    all_volumes, witness, witness_tls, bad_setting, scaling, existing_secrets, two_volumes, one_volume, upgrade, password, tls,
+    single_member, defaults, users, pod_additions, manifests, install_and_drain, witness_layouts, ipv6,
 )}
 # A drain would evict the pods of other scenarios.
-EXCLUSIVE = {"install_and_drain"}
+EXCLUSIVE = {"install_and_drain", "witness_layouts"}
 
 
 def passes(cluster: Cluster, name: str) -> bool:

@@ -48,9 +48,11 @@ class Release:
             self.uri = notes[1]
         return output
 
-    def follow(self, heading: str, block: int = 0, **variables: str) -> str:
-        """Runs a block of the manual as written, after the block that defines its shell functions."""
+    def follow(self, heading: str, block: int = 0, edits: dict[str, str] | None = None, **variables: str) -> str:
+        """Runs a block of the manual as written, apart from `edits`, after the block that defines its shell functions."""
         script = code_block("Administer", 0) + code_block(heading, block)
+        for old, new in (edits or {}).items():
+            script = script.replace(old, new)
         return self.run(*(f"{name}={value}" for name, value in variables.items()), "bash", "-euo", "pipefail", "-c", script)
 
     def assert_stops(self, heading: str, block: int, reason: str, **variables: str) -> None:
@@ -88,7 +90,7 @@ class Release:
     def members(self) -> dict[str, str]:
         """Each pod's uid."""
         pods = self.api.objects(self.namespace, "pods")
-        return {name: pod["metadata"]["uid"] for name, pod in pods.items() if re.fullmatch(rf"{NAME}-\d", name)}
+        return {name: pod["metadata"]["uid"] for name, pod in pods.items() if re.fullmatch(rf"{NAME}-(arbiter-)?\d", name)}
 
     def wait_until_ready(self, count: int = 3) -> None:
         def ready() -> int:

@@ -10,6 +10,8 @@ tools=$KUBERNETES_FILES/tools
 
 require_conda "$tools" kubelet kubernetes-helm=4 kubernetes-{server,node,client}=1.34 etcd=3 coredns=1
 require_pymongo "$KUBERNETES_FILES/venv"
+# shellcheck source=testing/end_to_end/witnesses/drivers.sh
+. "$here/../witnesses/drivers.sh"
 
 # shellcheck source=testing/end_to_end/podman/images.sh
 . "$here/../podman/images.sh"
@@ -24,4 +26,4 @@ podman save --quiet --multi-image-archive "${images[@]}" >"$KUBERNETES_FILES/ima
 podman image prune --force >/dev/null
 git -C "$root" archive --prefix=cstore/ --output="$KUBERNETES_FILES/previous-chart.tgz" "${PREVIOUS_RELEASE:?}:deploy/helm"
 
-PATH=$tools/bin:$PATH exec "$PYTHON" -B "$here/main.py" "$@"
+PYTHONPATH=$PYTHONPATH:$here/../witnesses PATH=$tools/bin:$PATH exec "$PYTHON" -B "$here/main.py" "$@"

@@ -19,7 +19,7 @@ CGROUPS = Path("/sys/fs/cgroup")
 # Those that a kubelet would set.
 KERNEL_SETTINGS = ("vm/overcommit_memory", "vm/panic_on_oom", "kernel/panic", "kernel/panic_on_oops", "kernel/keys/root_maxkeys",
                    "kernel/keys/root_maxbytes")
-INHERITED = ("PATH", "PYTHONPATH", "KUBERNETES_FILES")
+INHERITED = ("PATH", "PYTHONPATH", "KUBERNETES_FILES", "DRIVER_FILES", "CLASSPATH", "SIMULATOR")
 
 # Each stage ends by running its arguments, which are the next stage.
 JOIN_CGROUPS = 'for group in $CGROUPS; do echo $$ >"$group/cgroup.procs"; done; exec unshare --cgroup --mount "$@"'

@@ -202,6 +202,11 @@ impl Database {
         self.node.reader().catalog()
     }
 
+    /// Whether this member is a witness, whose state has no collections and no users.
+    pub fn is_witness(&self) -> bool {
+        self.node.is_witness()
+    }
+
     /// The last log index that this member has applied.
     pub fn applied_index(&self) -> u64 {
         self.node.reader().applied_index()

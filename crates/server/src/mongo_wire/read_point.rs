@@ -40,12 +40,12 @@ async fn snapshot_of(
     scope: ReadScope<'_>,
 ) -> Result<Snapshot, Failure> {
     let concern = invocation.context.read_concern;
-    // A witness, and a member that is uninitiated or in maintenance mode, serves no replicated data,
-    // but scripts and tools still read its `local` database.
+    // A witness, and a member that is uninitiated or in maintenance mode, serves no replicated
+    // data, but scripts and tools still read its `local` database.
     let serves_only_local = || {
         invocation.server.database.topology().is_uninitiated()
             || invocation.server.database.view().kind == Kind::Maintenance
-            || invocation.server.database.node().is_witness()
+            || invocation.server.database.is_witness()
     };
     if invocation.request.database == "local" && serves_only_local() {
         return Ok(invocation.server.database.local_snapshot());

@@ -3,8 +3,8 @@
 //!
 //! `w: n` and tagged write concerns are met once enough members, voting or not, have applied the
 //! write, so that reads on those members see it. `w: "verified"` is met once a majority of the voters
-//! has applied it with the same outcome as this member. Witnesses apply nothing, and are left out of
-//! all of these counts.
+//! has applied it with the same outcome as this member. Witnesses apply nothing, and are left out
+//! of all of these counts.
 //!
 //! A concern that the membership cannot meet, or an unknown mode, yields a `writeConcernError`, and
 //! the write is not undone. The same holds for a write that took effect only after `wtimeout`

@@ -116,7 +116,7 @@ impl Subject<'_> {
             Some(grants) if grants.allow(need) => Ok(()),
             Some(_) => Err(unauthorized(command, request)),
             None if self.is_localhost_exception(command, needs, request) => Ok(()),
-            None if self.security.database.node().is_witness() => Err(Failure::new(
+            None if self.security.database.is_witness() => Err(Failure::new(
                 Code::Unauthorized,
                 format!(
                     "Command {command} requires authentication, and this member is a witness \
@@ -163,7 +163,7 @@ impl Subject<'_> {
     /// unauthenticated client on the loopback interface may set up the replica set and create that
     /// user.
     fn is_localhost_exception(self, command: &str, needs: &Needs, request: &Request<'_>) -> bool {
-        let is_covered = if self.security.database.node().is_witness() {
+        let is_covered = if self.security.database.is_witness() {
             WITNESS_LOCAL_COMMANDS.contains(&command)
         } else {
             matches!(needs, Needs::ParsedOrFirstUser | Needs::ClusterOrNoUsers(_))

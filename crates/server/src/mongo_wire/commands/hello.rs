@@ -94,7 +94,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             server.database.topology().await_leader().await;
         }
         let has = |field| request.body.get(field).is_ok_and(|value| value.is_some());
-        let has_users = !server.database.node().is_witness();
+        let has_users = !server.database.is_witness();
         if has_users && (has("speculativeAuthenticate") || has("saslSupportedMechs")) {
             login::know_latest_users(&server.database).await;
         }
@@ -330,7 +330,7 @@ fn write_membership(server: &Server, view: &View, fields: &mut DocumentWriter) {
 pub(super) fn write_set(server: &Server, view: &View, fields: &mut DocumentWriter) {
     fields.string("setName", &server.settings.replica_set);
     fields.i32("setVersion", view.set_version);
-    write_listing(view, server.database.node().is_witness(), fields);
+    write_listing(view, server.database.is_witness(), fields);
     if view.is_primary() {
         fields.object_id("electionId", election_id(view));
     }

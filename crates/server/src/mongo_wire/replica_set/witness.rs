@@ -1,8 +1,8 @@
 //! The commands that a witness answers.
 //!
-//! A witness has no collections and no users, so a command that looked at them would report an empty
-//! database. Only the commands listed here run; every other one, including any that is added later,
-//! fails with the not-primary error of MongoDB's arbiter, after which drivers use another member.
+//! A witness has no collections and no users, so a command that looked at them would report an
+//! empty database. Only the commands listed here run; every other one, including any that is added
+//! later, fails with a not-primary error, as on MongoDB's arbiter.
 
 use crate::command_entry::{Access, Entry};
 use crate::failure::{Code, Failure};

@@ -1,4 +1,4 @@
-//! Two data members and a witness, compared with a primary, a secondary and an arbiter of MongoDB 8.0.
+//! Two data members and a witness, compared with the same set of MongoDB 8.0 and its arbiter.
 
 use bson::{Bson, Document, bson, doc};
 

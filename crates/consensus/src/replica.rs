@@ -359,7 +359,8 @@ impl Replica {
         };
         let binding = (hard_state.term, hard_state.vote) != (self.written.term, self.written.vote);
         let (reset_to, from) = self.durability.pending();
-        if !binding && reset_to.is_none() && from.is_none() {
+        let records_commit = self.commits_witness_membership(self.written.commit, commit);
+        if !binding && !records_commit && reset_to.is_none() && from.is_none() {
             return;
         }
         let last = self.log.last_index();

@@ -354,6 +354,20 @@ fn the_only_witness_of_three_voters_is_reset_without_a_floor() {
 }
 
 #[test]
+fn the_commit_of_a_membership_with_a_witness_is_persisted_at_once() {
+    for (membership, expected) in [(voters_with_witnesses(4, 1), Some(2)), (voters(4), None)] {
+        let mut leader = leader_of(membership, 0);
+        for follower in [TWO, THREE] {
+            let _ = accept(&mut leader, follower, 1);
+        }
+        change(&mut leader, MembershipChange::Remove(THREE)).unwrap();
+        let persist = accept(&mut leader, TWO, 2).persist;
+        let commit = persist.and_then(|it| it.hard_state).map(|it| it.commit.0);
+        assert_eq!((leader.commit().0, commit), (2, expected));
+    }
+}
+
+#[test]
 fn a_witness_is_not_reset_past_an_absent_data_member() {
     let after_answers = |membership: Membership, answers: &[(NodeId, u64)], witness| {
         let mut leader = restarted_leader(membership);

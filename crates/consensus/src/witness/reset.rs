@@ -21,7 +21,7 @@
 use crate::effects::WitnessReset;
 use crate::membership::Membership;
 use crate::messages::{AppendOutcome, Message};
-use crate::position::{LogPosition, NodeId};
+use crate::position::{LogIndex, LogPosition, NodeId};
 use crate::replica::Replica;
 use crate::roles::Role;
 
@@ -55,6 +55,14 @@ impl Replica {
                 && progress.next_index() < self.log.first_index()
                 && self.reset_position(id).is_none()
         })
+    }
+
+    /// Whether a membership with witnesses lies after `before` and up to `commit`. The commit index
+    /// is then persisted at once: after a restart, a reset would otherwise wait for the data
+    /// members of the previous membership too.
+    pub(crate) fn commits_witness_membership(&self, before: LogIndex, commit: LogIndex) -> bool {
+        let (index, membership) = self.memberships.as_of(commit);
+        index > before.max(self.log.start().index) && index <= commit && membership.has_witness()
     }
 
     /// The highest position in this log to which `witness` may be reset.

@@ -90,13 +90,17 @@ impl Schedule {
         let is_settled = self.cluster.disks(&membership).memberships().len() == 1
             && self.cluster.hosts.values().all(|it| it.writes.is_empty());
         // Without the victim, a witness that awaits the floor could leave no quorum for the change.
-        let is_tolerated = voters.len() == 3 && !may_await_floor(&membership);
+        let knows_membership = |id: &NodeId| {
+            let host = &self.cluster.hosts[id];
+            let commit = host.hard_state.commit.max(host.applied_durable.index);
+            self.cluster.checker.membership_as_of(commit) == membership
+        };
+        let is_tolerated = self.emptied.is_none()
+            && voters.len() == 3
+            && !may_await_floor(&membership)
+            && membership.data_voters().iter().all(knows_membership);
         let change = self.replacement(&membership, id);
-        if self.emptied.is_some()
-            || !is_settled
-            || !is_tolerated
-            || membership.changed(&change).is_err()
-        {
+        if !is_settled || !is_tolerated || membership.changed(&change).is_err() {
             return false;
         }
         self.cluster.hosts.remove(&id);

@@ -16,7 +16,7 @@ use crate::admin_http;
 use crate::client_listeners::ClientListeners;
 use crate::diagnostics::checkup::disk_trend;
 use crate::diagnostics::{activity, space_stall};
-use crate::mongo_wire::replica_set::{invitation, maintenance};
+use crate::mongo_wire::replica_set::{forced, maintenance, peer_requests};
 use crate::mongo_wire::{Server, listener};
 use crate::mongod::announce_when_ready;
 use crate::program_log::ProgramLog;
@@ -53,7 +53,7 @@ impl RunningServer {
     ) -> Self {
         let server = Server::new(node, settings, log);
         let diagnostics = &server.diagnostics;
-        invitation::answer_members(&server);
+        peer_requests::answer_members(&server);
         maintenance::warn_of_overridden_flags(&server);
         let mut background = JoinSet::new();
         if let Some(mongod) = &server.settings.mongod {
@@ -90,6 +90,7 @@ impl RunningServer {
             background.spawn_blocking(document::collation::prepare);
         }
         background.spawn(maintenance::find_members(server.clone()));
+        background.spawn(forced::watch_for_successor(server.clone()));
         background.spawn(maintenance::log_transitions(server.clone()));
         if let Some(admins) = admins {
             background.spawn(admin_http::serve(diagnostics.clone(), admins));
@@ -105,8 +106,8 @@ impl RunningServer {
         }
     }
 
-    /// Returns once this member has accepted an invitation to a replica set. To join it, stop the
-    /// server and the node, and start both again.
+    /// Returns once this member has accepted an invitation to a replica set, or its part in a forced
+    /// reconfiguration. To carry it out, stop the server and the node, and start both again.
     pub async fn invited(&self) {
         let mut invited = self.server.invited.subscribe();
         // Waiting cannot fail, because the sender lives as long as `self`.

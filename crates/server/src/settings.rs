@@ -30,6 +30,8 @@ pub struct Settings {
     pub encryption: Option<tls::Encryption>,
     /// The replica-set name that drivers see.
     pub replica_set: String,
+    /// Whether `replSetReconfig` with `force` may replace a cluster that has lost its majority.
+    pub allow_forced_reconfig: bool,
     /// Whether `configureFailPoint`, which drivers' test suites use, is enabled.
     pub enable_test_commands: bool,
     /// Maximum number of client connections; further ones are closed.

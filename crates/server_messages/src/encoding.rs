@@ -4,7 +4,7 @@
 use bson::error::Error;
 use bson::{Document, RawDocumentBuf};
 
-use crate::{activity, checkup, forwarded_output, invitation, status};
+use crate::{activity, checkup, forced, forwarded_output, invitation, status};
 
 /// A message that is sent as one BSON document.
 pub trait Encoding: Sized {
@@ -41,6 +41,8 @@ impl_encoding! {
     activity::Question,
     checkup::Facts,
     checkup::Report,
+    forced::Reply,
+    forced::Request,
     forwarded_output::Job,
     forwarded_output::Message,
     forwarded_output::Outcome,

@@ -11,6 +11,7 @@ pub mod activity;
 pub mod checkup;
 mod encoding;
 mod exposure;
+pub mod forced;
 pub mod forwarded_output;
 pub mod invitation;
 pub mod status;

@@ -22,6 +22,7 @@ mod expiry;
 mod failover;
 mod file_modes;
 mod files;
+mod forced_reconfig;
 #[cfg(target_os = "linux")]
 mod full_disk;
 mod host;

@@ -55,7 +55,9 @@ pub(crate) struct Server {
     pub(super) process_id: ObjectId,
     /// Held while the replica set configuration is checked and changed.
     pub(super) reconfiguring: tokio::sync::Mutex<()>,
-    /// Set once an invitation to a replica set is accepted: the node must be restarted.
+    /// Held while the files of a forced reconfiguration are read and changed.
+    pub(super) succession: Mutex<()>,
+    /// Set once an invitation or a forced reconfiguration is accepted: the node must be restarted.
     pub invited: tokio::sync::watch::Sender<bool>,
 }
 
@@ -92,6 +94,7 @@ impl Server {
             next_connection: AtomicI64::new(1),
             process_id: ObjectId::new(),
             reconfiguring: tokio::sync::Mutex::new(()),
+            succession: Mutex::new(()),
             invited: tokio::sync::watch::Sender::new(false),
             budget,
             database,

@@ -174,6 +174,11 @@ pub(crate) struct ServeOptions {
     #[arg(long)]
     #[arg(help_heading = "Replication")]
     pub leases: bool,
+    /// Let `rs.reconfig(config, {force: true})` on this member replace a cluster that has lost its
+    /// majority. That can lose acknowledged writes, so set it only for the recovery.
+    #[arg(long)]
+    #[arg(help_heading = "Replication")]
+    pub allow_forced_reconfig: bool,
     /// Keep leadership and reads on this member even if it is far slower than the others. Set it on
     /// all members or none.
     #[arg(long)]

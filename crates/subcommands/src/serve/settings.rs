@@ -161,6 +161,7 @@ impl Settings {
                 admin_advertise: advertise.admin,
                 encryption,
                 replica_set: options.replica_set.clone(),
+                allow_forced_reconfig: options.allow_forced_reconfig,
                 enable_test_commands: options.enable_test_commands,
                 connections_max: connections_max(options, &log.notices()),
                 overload_queue: options.overload_queue,
@@ -306,7 +307,13 @@ fn memory(options: &ServeOptions) -> MemoryBudget {
 }
 
 fn worker_threads(options: &ServeOptions) -> usize {
-    let default = || memory(options).worker_threads(super::memory::cpus());
+    // A witness answers only the drivers' monitoring.
+    let cpus = if options.witness {
+        1
+    } else {
+        super::memory::cpus()
+    };
+    let default = || memory(options).worker_threads(cpus);
     options
         .worker_threads
         .unwrap_or_else(default)

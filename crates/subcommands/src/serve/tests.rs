@@ -236,6 +236,12 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         "leases: true",
     ),
     (
+        "--allow-forced-reconfig",
+        "allow_forced_reconfig = true",
+        "allow_forced_reconfig = false",
+        "allow_forced_reconfig: true",
+    ),
+    (
         "--no-health-checks",
         "no_health_checks = true",
         "no_health_checks = false",

@@ -7,7 +7,7 @@ use super::{Command, CommandFuture};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::replica_set::parse::{Proposal, invalid};
 use crate::mongo_wire::replica_set::reconfigure::{self, Action};
-use crate::mongo_wire::replica_set::require_config;
+use crate::mongo_wire::replica_set::{forced, require_config};
 use crate::security::{Needs, actions};
 
 pub(super) static INITIATE: Command = Command {
@@ -58,10 +58,15 @@ fn reconfig<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let (server, request) = (invocation.server, &invocation.request);
         require_config(server)?;
         let given = request.target.as_document();
-        let proposal =
-            Proposal::parse(given.ok_or_else(|| invalid("no configuration specified"))?)?;
+        let given = given.ok_or_else(|| invalid("no configuration specified"))?;
+        let proposal = Proposal::parse(given)?;
         let force = request.boolean("force")?;
-        reconfigure::run(server, Action::Reconfigure { force }, proposal).await?;
-        Ok(DocumentWriter::new().into())
+        let mut fields = DocumentWriter::new();
+        if !force || server.database.status().writable {
+            reconfigure::run(server, Action::Reconfigure { force }, proposal).await?;
+        } else if let Some(warning) = forced::run(server, given).await? {
+            fields.string("warning", &warning);
+        }
+        Ok(fields.into())
     })
 }

@@ -6,7 +6,6 @@
 //! collections of its own, or if the inviting cluster has removed it. The process's old files are
 //! kept ([`node::Invitation`]).
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use database::containment::blocking;
@@ -17,7 +16,6 @@ use server_messages::{decode, encode};
 
 use super::discovery::Discovered;
 use super::has_repl_set_option;
-use crate::mongo_wire::forwarded_output;
 use crate::mongo_wire::server::Server;
 use crate::security::{DATABASE, ROLES, USERS};
 
@@ -148,20 +146,15 @@ impl Candidate {
     }
 }
 
-/// Installs the handler for peer requests, which runs on the thread of each peer connection.
-pub(crate) fn answer_members(server: &Arc<Server>) {
-    let weak = Arc::downgrade(server);
-    let node = server.database.node();
-    node.set_request_handler(Box::new(move |kind, body| {
-        let server = weak.upgrade().ok_or("the node is stopping")?;
-        match kind {
-            DESCRIBE => encode(&describe(&server)),
-            REACH => reach(&server, &decode(body)?).map(|()| Vec::new()),
-            INVITE => accept(&server, &decode(body)?).map(|()| Vec::new()),
-            forwarded_output::REQUEST => forwarded_output::answer(&server, body),
-            _ => server.diagnostics.answer_member(kind, body),
-        }
-    }));
+/// Answers a peer request; `None` if its kind is not one of this module.
+pub(super) fn answer(server: &Server, kind: u8, body: &[u8]) -> Option<Result<Vec<u8>, String>> {
+    let done = match kind {
+        DESCRIBE => return Some(encode(&describe(server))),
+        REACH => decode(body).and_then(|request| reach(server, &request)),
+        INVITE => decode(body).and_then(|request| accept(server, &request)),
+        _ => return None,
+    };
+    Some(done.map(|()| Vec::new()))
 }
 
 fn describe(server: &Server) -> Description {

@@ -3,6 +3,8 @@
 //! - `config` shows the membership as a configuration, and `parse` reads one from a client.
 //! - `reconfigure` carries out `replSetInitiate` and `replSetReconfig`, with the steps in `changes`.
 //! - `discovery` finds the process behind a configured host, and `invitation` makes it a member.
+//! - `forced` replaces a cluster that has lost its majority.
+//! - `peer_requests` dispatches the requests of other members.
 //! - `maintenance` finds members again after a restart, and finishes interrupted joins.
 //! - `witness` limits the commands of a witness, which clients know as an arbiter.
 //!
@@ -17,9 +19,11 @@
 pub(super) mod changes;
 pub(super) mod config;
 pub(super) mod discovery;
-pub(crate) mod invitation;
+pub(crate) mod forced;
+mod invitation;
 pub(crate) mod maintenance;
 pub(super) mod parse;
+pub(crate) mod peer_requests;
 pub(super) mod reconfigure;
 mod witness;
 

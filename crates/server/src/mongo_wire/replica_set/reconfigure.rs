@@ -29,15 +29,15 @@ use crate::mongo_wire::server::Server;
 use crate::request::bounded_name;
 
 /// How long a command waits for a host that is starting, or that is being initiated concurrently.
-const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest pause between two attempts. Pauses are random, so that one of several concurrent
 /// `replSetInitiate` commands wins.
-const BUSY_PAUSE_MS_MAX: u64 = 300;
+pub(super) const BUSY_PAUSE_MS_MAX: u64 = 300;
 /// How long the reply waits for new members to become voters, so that with little data a script
 /// finds the set complete as soon as the command returns.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_PERIOD: Duration = Duration::from_millis(20);
-const NOT_LISTED: &str = "no host in the new configuration maps to this node";
+pub(super) const NOT_LISTED: &str = "no host in the new configuration maps to this node";
 const NOT_ELECTABLE: &str = "this node is not electable under the new configuration";
 
 /// The command that proposes a configuration.
@@ -46,13 +46,13 @@ pub(crate) enum Action {
     /// `pins_host` is false if the client gave no configuration. The only member's host is then not
     /// stored, and changes with its advertised address.
     Initiate { pins_host: bool },
-    /// `force` waives the version check and allows new `_id`s. A majority is still required.
+    /// `force` waives the version check and allows new `_id`s. Without a majority, see `forced`.
     Reconfigure { force: bool },
 }
 
 /// One member of the new configuration.
-struct Seat<'a> {
-    config: &'a MemberConfig,
+pub(super) struct Seat<'a> {
+    pub(super) config: &'a MemberConfig,
     occupant: Occupant,
     /// Overrides of the member's addresses; see [`Configured::host`] and [`Configured::peer_host`].
     host: Option<String>,
@@ -72,10 +72,7 @@ pub(crate) async fn run(
     action: Action,
     mut proposal: Proposal,
 ) -> Result<(), Failure> {
-    let defaults = config::default_settings(server);
-    let settings = &mut proposal.config.settings;
-    settings.retain(|name, value| !defaults.contains(&(name.as_str(), *value)));
-    action.check_identity(server, &proposal)?;
+    action.prepare(server, &mut proposal)?;
     let give_up = Instant::now() + BUSY_TIMEOUT;
     loop {
         let outcome = attempt(server, action, &proposal).await;
@@ -122,7 +119,11 @@ impl Action {
         }
     }
 
-    fn check_identity(self, server: &Server, proposal: &Proposal) -> Result<(), Failure> {
+    /// Drops the settings that have their defaults, and checks that the proposal is for this set.
+    pub(super) fn prepare(self, server: &Server, proposal: &mut Proposal) -> Result<(), Failure> {
+        let defaults = config::default_settings(server);
+        let settings = &mut proposal.config.settings;
+        settings.retain(|name, value| !defaults.contains(&(name.as_str(), *value)));
         if proposal.name != server.settings.replica_set {
             return Err(invalid(format!(
                 "the configuration is for the set {:?}, but this member was started for {:?}",
@@ -168,13 +169,6 @@ async fn attempt(server: &Server, action: Action, proposal: &Proposal) -> Result
             if *config == SetConfig::current(server, &server.database.status()) =>
         {
             return Ok(());
-        }
-        Action::Reconfigure { .. } if !server.database.status().writable => {
-            return Err(Failure::new(
-                Code::NotWritablePrimary,
-                "a forced reconfiguration needs the primary and a majority too; if the majority \
-                 is permanently lost, stop this member and run `cstore recover`",
-            ));
         }
         Action::Reconfigure { .. } => {}
     }
@@ -229,7 +223,11 @@ async fn ready(server: &Server, action: Action) -> Result<Arc<NodeStatus>, Failu
 
 /// Rejects a configuration that removes the mode named by the default write concern, because every
 /// write would then report an error.
-fn require_default_mode(server: &Server, new: &SetConfig, old: &SetConfig) -> Result<(), Failure> {
+pub(super) fn require_default_mode(
+    server: &Server,
+    new: &SetConfig,
+    old: &SetConfig,
+) -> Result<(), Failure> {
     let (defaults, _) = server.concern_defaults.current(&server.database)?;
     if let Some(Acknowledgement::Tagged(name)) = defaults.write.as_ref().map(|it| &it.meant.w)
         && old.modes.get(name).is_some()
@@ -244,7 +242,7 @@ fn require_default_mode(server: &Server, new: &SetConfig, old: &SetConfig) -> Re
 
 impl<'a> Seat<'a> {
     /// Identifies the process at a member's host. Unchanged hosts are not contacted: they may be down.
-    async fn find(
+    pub(super) async fn find(
         server: &Server,
         action: Action,
         status: &NodeStatus,
@@ -306,14 +304,36 @@ impl<'a> Seat<'a> {
         }
     }
 
-    fn member(&self) -> Option<NodeId> {
+    /// This seat's part of the configuration `set`, as its member record stores it.
+    pub(super) fn configured(
+        &self,
+        set: &SetConfig,
+        position: u32,
+        version_offset: i64,
+    ) -> Configured {
+        Configured {
+            id: self.config.id,
+            position,
+            host: self.host.clone(),
+            peer_host: self.peer_host.clone(),
+            priority: self.config.priority.to_string(),
+            election_priority: set.election_priority(self.config.priority),
+            hidden: self.config.hidden,
+            tags: self.config.tags.clone(),
+            write_concern_modes: set.modes.clone(),
+            settings: set.settings.clone(),
+            version_offset,
+        }
+    }
+
+    pub(super) fn member(&self) -> Option<NodeId> {
         match self.occupant {
             Occupant::Member(id) => Some(id),
             Occupant::New(_) | Occupant::Absent => None,
         }
     }
 
-    fn candidate(&self) -> Option<&Candidate> {
+    pub(super) fn candidate(&self) -> Option<&Candidate> {
         match &self.occupant {
             Occupant::Member(_) | Occupant::Absent => None,
             Occupant::New(candidate) => Some(candidate),
@@ -323,7 +343,7 @@ impl<'a> Seat<'a> {
 
 /// Rejects hosts that map to the same node, a changed `arbiterOnly`, and changed `_id`s without
 /// `force`. Returns this member's position in `seats`; as in mongod, it must stay electable.
-fn check_seats(
+pub(super) fn check_seats(
     server: &Server,
     action: Action,
     status: &NodeStatus,
@@ -455,19 +475,8 @@ async fn store(
     let (mut members, mut learners) = (BTreeMap::new(), BTreeMap::new());
     let mut joining = Vec::new();
     for (position, seat) in (0..).zip(seats) {
-        let configured = Configured {
-            id: seat.config.id,
-            position,
-            host: seat.host.clone(),
-            peer_host: seat.peer_host.clone(),
-            priority: seat.config.priority.to_string(),
-            election_priority: config.election_priority(seat.config.priority),
-            hidden: seat.config.hidden,
-            tags: seat.config.tags.clone(),
-            write_concern_modes: config.modes.clone(),
-            settings: config.settings.clone(),
-            version_offset: i64::from(version) - membership_version(&status) - added,
-        };
+        let version_offset = i64::from(version) - membership_version(&status) - added;
+        let configured = seat.configured(config, position, version_offset);
         let record = |old: &[u8]| configured_record(old, &configured, !seat.config.votes);
         let next = NodeId(status.membership.next_node_id + learners.len() as u64);
         match &seat.occupant {
@@ -545,7 +554,7 @@ fn busy(host: &str) -> Failure {
     )
 }
 
-fn not_found(host: &str, reason: &str) -> Failure {
+pub(super) fn not_found(host: &str, reason: &str) -> Failure {
     Failure::new(
         Code::NodeNotFound,
         format!("quorum check failed, and nothing was changed: {host} failed with: {reason}"),

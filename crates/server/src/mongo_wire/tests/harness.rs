@@ -77,7 +77,7 @@ impl TestServer {
                 config.priority = u32::from(kind == Kind::Primary);
             };
             let member = Self::launch(configure, change, kind).await;
-            crate::mongo_wire::replica_set::invitation::answer_members(&member.server);
+            crate::mongo_wire::replica_set::peer_requests::answer_members(&member.server);
             members.push(member);
             join.push(peer);
         }
@@ -123,6 +123,7 @@ impl TestServer {
             admin_token: None,
             admin_require_tls: false,
             strict_transactions: false,
+            allow_forced_reconfig: false,
             horizons: Vec::new(),
             search_memory_bytes: node::search_memory_default(None),
             ttl_period: Duration::from_secs(60),

@@ -3,7 +3,8 @@
 import os
 import secrets
 import socket
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import manual
@@ -204,6 +205,29 @@ def slow_disk(cluster: Cluster) -> None:
     with memory_disk(Path("fast"), 1024):
         leader.restart(log_dir="fast/wal")
         cluster.is_healthy()
+
+
+@covers("262, the server is overloaded")
+def load_shedding(cluster: Cluster) -> None:
+    cluster.reconfigure(overload_queue=2, overload_delay_ms=20)
+    cluster.wait_until_whole()
+    marks = cluster.client().shop.marks
+    rejections: list[PyMongoError] = []
+
+    def insert_is_rejected() -> bool:
+        try:
+            marks.insert_one({})
+        except PyMongoError as error:
+            rejections.append(error)
+        return bool(rejections)
+
+    with ExitStack() as faults, ThreadPoolExecutor(64) as pool:
+        for member in cluster.members:
+            faults.enter_context(faulty_syncs(member, "delay_exit=50ms"))
+        list(pool.map(lambda _: eventually("a rejection", insert_is_rejected), range(64)))
+    with fails(262, text="the server is overloaded"):
+        raise rejections[0]
+    assert cluster.write_everywhere({})
 
 
 @covers("unhealthy")

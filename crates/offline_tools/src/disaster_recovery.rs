@@ -372,8 +372,8 @@ impl DisasterRecovery {
         })
     }
 
-    /// Makes the recovery of a new cluster apply the log of the stopped witness in `witness_dir`, if
-    /// that is newer. Locks the directory, and changes nothing yet.
+    /// Makes the recovery of a new cluster apply the log of the stopped witness in `witness_dir`,
+    /// if that is newer. Locks the directory, and changes nothing yet.
     pub fn with_witness(mut self, witness_dir: &Path) -> Result<Self, StartError> {
         refuse_missing(&self.disk, witness_dir)?;
         let shown = witness_dir.display();

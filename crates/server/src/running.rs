@@ -106,8 +106,8 @@ impl RunningServer {
         }
     }
 
-    /// Returns once this member has accepted an invitation to a replica set, or its part in a forced
-    /// reconfiguration. To carry it out, stop the server and the node, and start both again.
+    /// Returns once this member has accepted an invitation to a replica set, or its part in a
+    /// forced reconfiguration. To carry it out, stop the server and the node, and start both again.
     pub async fn invited(&self) {
         let mut invited = self.server.invited.subscribe();
         // Waiting cannot fail, because the sender lives as long as `self`.

@@ -310,7 +310,7 @@ fn found<D: Disk>(
         let (staged, _) = open_log(disk, &data_dir.join(SUCCESSION_LOG))?;
         let outcome = newer_log::apply(disk, data_dir, engines, &mut identity, &staged.reader())?;
         if outcome == NewerLog::Unconnected {
-            // An old leader has reached this member after the copy, and has committed other entries.
+            // An old leader has reached this member after the copy, and committed other entries.
             let sentence = "the copied log entries conflict with committed ones, and are not used";
             config.notices.warn(Part::Replication, sentence);
         }

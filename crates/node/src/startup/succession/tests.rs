@@ -109,7 +109,7 @@ fn a_founder_takes_the_staged_log_however_often_its_start_is_interrupted() {
         memtable_bytes: 1 << 20,
         cache_bytes: 1 << 20,
     };
-    // Each obstacle stops the start at a later step: after the new term, and within the new identity.
+    // Each obstacle stops the start later: after the new term, and within the new identity.
     for name in ["peers", "identity.copy.new", "identity.new"] {
         let obstacle = path.join(name);
         std::fs::remove_file(&obstacle).ok();

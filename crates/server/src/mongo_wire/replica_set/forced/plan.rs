@@ -150,8 +150,8 @@ fn survivor<'a>(survey: &'a Survey, seat: &Seat<'_>) -> Option<&'a Survivor> {
     survey.survivors.get(&seat.member()?)
 }
 
-/// A lost member's record keeps its addresses, so that an emptied directory there replaces it. A new
-/// host gets a placeholder, which `maintenance` replaces.
+/// A lost member's record keeps its addresses, so that an emptied directory there replaces it. A
+/// new host gets a placeholder, which `maintenance` replaces.
 fn record_of(survey: &Survey, seat: &Seat<'_>) -> MemberContext {
     let announced = survivor(survey, seat).map(|it| it.record.clone());
     let stored = || survey.status.member(seat.member()?);

@@ -252,8 +252,10 @@ class Sources:
         without_set = [it for it in server.arguments if it not in ("--replSet", "rs")]
         server.spawn(without_set)
         server.wait_until()
-        # A plain command, because the driver may still take the server for a member, and make the write retryable.
-        source.shop.command("update", "people", updates=[{"q": {"_id": 1}, "u": {"$set": {"writer": "standalone"}}}])
+        # A new client, because the old one has connections to the killed process, and takes the server for a member.
+        _, name, password = application.ROOT
+        with server.client(username=name, password=password) as standalone:
+            standalone.shop.people.update_one({"_id": 1}, {"$set": {"writer": "standalone"}})
         server.stop()
         with self.target() as target:
             self.run(0, "migrate", *flags, "--uri", target.uri, says="belongs to a member")

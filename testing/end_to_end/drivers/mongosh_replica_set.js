@@ -43,13 +43,10 @@ orders.insertOne({ _id: 2 }, { writeConcern: { w: "reported" } });
 
 rs.remove(hosts[1]);
 assert.equal(column(rs.conf(), "_id"), "0,2,3");
-try {
-  rs.addArb(hosts[1]);
-  assert.fail("an arbiter was added");
-} catch (error) {
-  assert.match(error.message, /arbiters are not supported/);
-}
+rs.addArb(hosts[1]);
+assert.equal(column(rs.conf(), "arbiterOnly"), "false,false,false,true");
+rs.remove(hosts[1]);
 rs.add({ host: hosts[1], priority: 0 });
 orders.insertOne({ _id: 3 }, { writeConcern: { w: 4 } });
-assert.equal(rs.conf().version, 5);
+assert.equal(rs.conf().version, 7);
 rs.printSecondaryReplicationInfo();

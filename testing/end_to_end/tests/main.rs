@@ -55,3 +55,4 @@ mod space;
 mod transfer_trouble;
 mod users;
 mod verified_writes;
+mod witnesses;

@@ -165,6 +165,22 @@ def delay_traffic(routes: dict[int, int]) -> None:
     asyncio.run(listen_on_all())
 
 
+def cpu_seconds(members: list[harness.Server]) -> list[float]:
+    # Linux derives the id of a process's CPU clock from its pid in this way.
+    return [time.clock_gettime(~member.pid << 3 | 2) for member in members]
+
+
+def cpu_seconds_once_idle(members: list[harness.Server]) -> list[float]:
+    """Followers apply a write, and all members flush it, after its reply. That time belongs to the write."""
+    used, deadline = cpu_seconds(members), time.monotonic() + 30
+    while time.monotonic() < deadline:
+        time.sleep(IDLE_SECONDS)
+        earlier, used = used, cpu_seconds(members)
+        if sum(used) - sum(earlier) < IDLE_SECONDS / 4:
+            return used
+    raise RuntimeError("the members did not become idle")
+
+
 class Cluster:
     """Three members on 12 ports: client, peer, admin and delayed peer."""
 
@@ -206,18 +222,7 @@ class Cluster:
         raise RuntimeError(f"the members on ports {list(self.ports)} have no leader")
 
     def cpu_seconds(self) -> list[float]:
-        # Linux derives the id of a process's CPU clock from its pid in this way.
-        return [time.clock_gettime(~member.pid << 3 | 2) for member in self.members]
-
-    def cpu_seconds_once_idle(self) -> list[float]:
-        """Followers apply a write, and all members flush it, after its reply. That time belongs to the write."""
-        used, deadline = self.cpu_seconds(), time.monotonic() + 30
-        while time.monotonic() < deadline:
-            time.sleep(IDLE_SECONDS)
-            earlier, used = used, self.cpu_seconds()
-            if sum(used) - sum(earlier) < IDLE_SECONDS / 4:
-                return used
-        raise RuntimeError("the members did not become idle")
+        return cpu_seconds(self.members)
 
     @contextmanager
     def turn(self, name: str) -> Iterator[tuple[int, Collection[Any]]]:
@@ -231,11 +236,11 @@ class Cluster:
         """Seconds per operation: elapsed, of the leader's CPU, and of one follower's."""
         with self.turn(name) as (leader, collection):
             commands = case.prepare(collection)
-            before, began = self.cpu_seconds_once_idle(), time.perf_counter()
+            before, began = cpu_seconds_once_idle(self.members), time.perf_counter()
             send_all(self.ports[leader], case.clients, commands)
             elapsed = time.perf_counter() - began
             self.leader()
-            cpu = [after - earlier for after, earlier in zip(self.cpu_seconds_once_idle(), before)]
+            cpu = [after - earlier for after, earlier in zip(cpu_seconds_once_idle(self.members), before)]
         count = len(commands)
         return elapsed / count, cpu[leader] / count, (sum(cpu) - cpu[leader]) / (MEMBERS - 1) / count
 

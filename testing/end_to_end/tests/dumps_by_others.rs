@@ -127,36 +127,41 @@ async fn a_collection_that_was_read_after_its_rename_is_reported() {
     };
     let create = |byte, name: &str| of(byte, command(doc! { "create": name }));
     let new = |name, id| of(2, insert(name, id));
-    let update = doc! { "op": "u", "ns": "d.log", "o2": { "_id": 7 }, "o": { "_id": 7, "n": 1 } };
+    let drop = |name: &str| command(doc! { "drop": name });
     let away = rename(1, "log", "arch");
     let recreated = [away.clone(), create(2, "log"), new("log", 7), new("log", 8)];
-    let updated = [&recreated[..], &[of(2, update)]].concat();
-    let nested = command(doc! { "applyOps": &recreated[2..] });
-    let nested = [&recreated[..2], &[nested]].concat();
+    let then = |more: &[Document]| [&recreated[..], more].concat();
+    let nested = [away.clone(), command(doc! { "applyOps": &recreated[1..] })];
     let swapped = [away.clone(), rename(2, "next", "log")];
-    let built = [&[create(2, "next"), new("next", 7)], &swapped[..]].concat();
-    let twice = [rename(2, "log", "old"), create(3, "log")];
-    let twice = [&recreated[..], &twice, &[of(3, insert("log", 9))]].concat();
+    let copied = [&[create(2, "next"), new("next", 7)], &swapped[..]].concat();
+    let third = [create(3, "log"), of(3, insert("log", 9))];
+    let twice = then(&[&[rename(2, "log", "old")], &third[..]].concat());
+    let moved_on = then(&[rename(1, "arch", "old")]);
+    let dropped = then(&[drop("arch")]);
+    let replaced = doc! { "renameCollection": "d.log", "to": "d.arch", "dropTarget": true };
+    let replaced = then(&[of(2, command(replaced))]);
+    let emptied = then(&[command(doc! { "dropDatabase": 1 })]);
     let temporary = [create(1, "log"), of(1, insert("log", 1)), away.clone()];
-    let changed = vec![doc! { "_id": 7, "n": 1 }, doc! { "_id": 8 }];
     let same_ids = vec![doc! { "_id": 7, "old": 1 }, doc! { "_id": 8, "old": 1 }];
-    let (lost, doubt) = (Some("next collection"), Some("is empty in the dump"));
+    let (lost, doubt) = (Some("next collection"), Some("the oplog renames d.log"));
     // The oplog, the dumped `log` and `next`, the report, and the renamed collection's documents.
-    let cases: [(&[Document], _, &[i32], _, &[i32]); 15] = [
+    let cases: [(&[Document], _, &[i32], _, &[i32]); 17] = [
         (&recreated, numbered(&[7]), &[], lost, &[]),
         (&recreated, numbered(&[7, 8]), &[], lost, &[]),
-        (&updated, changed, &[], lost, &[]),
         (&nested, numbered(&[7, 8]), &[], lost, &[]),
-        (&built, numbered(&[7]), &[], lost, &[]),
-        (&swapped, numbered(&[7, 8]), &[7, 8], lost, &[]),
         (&twice, numbered(&[7, 8]), &[], lost, &[]),
         (&twice, numbered(&[9]), &[], lost, &[]),
+        (&moved_on, numbered(&[7]), &[], lost, &[]),
         (&recreated, Vec::new(), &[], doubt, &[]),
-        (&recreated, numbered(&[1, 2]), &[], None, &[1, 2]),
-        (&recreated, numbered(&[1, 8]), &[], None, &[1, 8]),
-        (&recreated, same_ids, &[], None, &[7, 8]),
-        (&swapped, numbered(&[1, 2]), &[7, 8], None, &[1, 2]),
-        (&twice, numbered(&[7, 9]), &[], None, &[7, 9]),
+        (&recreated, numbered(&[1, 2]), &[], doubt, &[1, 2]),
+        (&recreated, numbered(&[1, 8]), &[], doubt, &[1, 8]),
+        (&recreated, same_ids, &[], doubt, &[7, 8]),
+        (&copied, numbered(&[7]), &[], doubt, &[7]),
+        (&swapped, numbered(&[7, 8]), &[7, 8], doubt, &[7, 8]),
+        (&twice, numbered(&[7, 9]), &[], doubt, &[7, 9]),
+        (&dropped, numbered(&[7]), &[], None, &[]),
+        (&replaced, numbered(&[7]), &[], None, &[7, 8]),
+        (&emptied, numbered(&[7]), &[], None, &[]),
         (&temporary, Vec::new(), &[], None, &[1]),
     ];
     for (number, (entries, log, next, report, archived)) in cases.into_iter().enumerate() {

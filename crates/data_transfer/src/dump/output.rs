@@ -124,8 +124,11 @@ fn gzipped(bytes: &[u8]) -> io::Result<Vec<u8>> {
 /// which would otherwise displace the server's data from the page cache.
 #[cfg(target_os = "linux")]
 fn begin_write_back(file: &File, count: u64) {
-    const BYTES_MIN: u64 = 1 << 20;
-    if count >= BYTES_MIN {
+    const STEP_BYTES: u64 = 1 << 20;
+    if file
+        .metadata()
+        .is_ok_and(|it| it.len() % STEP_BYTES < count)
+    {
         rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).ok();
     }
 }

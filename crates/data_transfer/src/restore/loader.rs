@@ -53,9 +53,8 @@ pub(super) struct Loader<'a> {
     flawed: BTreeSet<Namespace>,
     /// The measurements written to each time series that `--drop` loads under its final name.
     measurements: BTreeMap<Namespace, u64>,
-    /// With an oplog, the ends of each target that has documents and has not ended.
-    open_ends: BTreeMap<usize, oplog::Ends>,
-    ends: BTreeMap<Namespace, oplog::Ends>,
+    /// With an oplog, the ends of each target that has documents.
+    ends: Vec<Option<oplog::Ends>>,
 }
 
 impl<'a> Loader<'a> {
@@ -86,8 +85,7 @@ impl<'a> Loader<'a> {
             bytes_since_completion: 0,
             flawed: BTreeSet::new(),
             measurements: BTreeMap::new(),
-            open_ends: BTreeMap::new(),
-            ends: BTreeMap::new(),
+            ends: vec![None; plan.targets.len()],
         }
     }
 
@@ -202,8 +200,7 @@ impl<'a> Loader<'a> {
             self.begin(number)?;
         }
         if self.dump.oplog_replay {
-            let sample = oplog::Sample::of(&document);
-            self.open_ends.entry(number).or_insert([sample; 2])[1] = sample;
+            self.ends[number] = Some(oplog::Ends::after(self.ends[number], &document));
         }
         self.bytes_since_completion += document.as_bytes().len();
         let batches = self.batches[number].as_mut().expect("begun above");
@@ -220,8 +217,6 @@ impl<'a> Loader<'a> {
             Some(batches) => batches.flush(&self.senders)?,
             None => self.begin(number)?,
         }
-        let ends = self.open_ends.remove(&number);
-        self.ends.extend(ends.map(|ends| (name.clone(), ends)));
         self.unread.entry(name).or_default().remove(&number);
         self.ended.push(number);
         if !self.replacements.is_room_ample()
@@ -528,11 +523,11 @@ impl oplog::Server for Loader<'_> {
         self.unread.contains_key(name)
     }
 
-    fn dumped_ends(&self, namespace: &str) -> Option<oplog::Ends> {
-        let (database, collection) = namespace.split_once('.')?;
-        self.ends
-            .get(&Namespace::new(database, collection))
-            .copied()
+    fn dumped_ends(&self) -> BTreeMap<String, oplog::Ends> {
+        let targets = self.plan.targets.iter().zip(&self.ends);
+        targets
+            .filter_map(|(target, ends)| Some((target.name(), (*ends)?)))
+            .collect()
     }
 
     fn dumped_uuids(&self) -> BTreeMap<String, String> {

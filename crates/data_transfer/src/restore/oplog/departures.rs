@@ -1,11 +1,12 @@
 //! Finds the dumped collections that the oplog renames, and that the dump may have read too late.
 //!
 //! A dump reads by name. After a rename it finds no documents, or those of a *successor*: a later
-//! collection of that name. The replay would give the new name to these, and the renamed collection's
-//! own documents would be missing without a sign. Nothing records when a dump read a collection, so
-//! its first and last documents are the evidence: they are compared with those of each successor.
+//! collection of that name. The replay gives the new name to these, so the renamed collection's own
+//! documents are missing. Nothing records when a dump read a collection, so each such rename gets a
+//! warning. It is an error if the dump evidently has a successor: the oplog creates the name again,
+//! and inserts the very documents that the dump has first and last.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bson::RawDocument;
 use xxhash_rust::xxh3::xxh3_64;
@@ -13,29 +14,20 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::arrivals::{named_by, renamed_from, uuid_of};
 use super::{Server, text};
 
-/// The hashes of a document and of its `_id`.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) struct Sample {
-    id: u64,
-    document: u64,
-}
+/// The hashes of the first and the last document of a dumped collection.
+#[derive(Clone, Copy)]
+pub(crate) struct Ends([u64; 2]);
 
-/// The first and the last document of a dumped collection.
-pub(crate) type Ends = [Sample; 2];
-
-impl Sample {
-    pub fn of(document: &RawDocument) -> Sample {
-        let id = document.get("_id").ok().flatten();
-        let id = id.map(|id| bson::rawdoc! { "_id": id.to_owned() });
-        Sample {
-            id: id.map_or(0, |id| xxh3_64(id.as_bytes())),
-            document: xxh3_64(document.as_bytes()),
-        }
+impl Ends {
+    /// The ends of a collection that has `document` after those of `earlier`.
+    pub fn after(earlier: Option<Ends>, document: &RawDocument) -> Ends {
+        let last = xxh3_64(document.as_bytes());
+        Ends([earlier.map_or(last, |ends| ends.0[0]), last])
     }
 }
 
 /// How a dumped collection got the name that the dump has for it.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy)]
 enum Origin {
     BeforeOplog,
     Created,
@@ -47,115 +39,124 @@ struct Dumped {
     ends: Option<Ends>,
     origin: Origin,
     has_left: bool,
+    /// The UUID of the latest successor, and the ends that the oplog has not inserted into it.
+    successor: Option<(String, Vec<u64>)>,
+    is_successor_dumped: bool,
 }
 
 /// What the oplog says about the names of the dumped collections.
-#[derive(Default)]
 pub(super) struct Departures {
     dumped: BTreeMap<String, Dumped>,
-    /// For each successor's UUID and each name that it took, whether the oplog gives it the first
-    /// and the last document that the dump has under that name.
-    successors: BTreeMap<String, BTreeMap<String, [bool; 2]>>,
+    /// The dumped name of each renamed collection that still exists, by its current name.
+    renamed: BTreeMap<String, String>,
 }
 
 impl Departures {
     pub fn new(server: &dyn Server) -> Departures {
+        let ends = server.dumped_ends();
         let dumped = server.dumped_uuids().into_iter().map(|(name, uuid)| {
             let collection = Dumped {
                 uuid,
-                ends: server.dumped_ends(&name),
+                ends: ends.get(&name).copied(),
                 origin: Origin::BeforeOplog,
                 has_left: false,
+                successor: None,
+                is_successor_dumped: false,
             };
             (name, collection)
         });
         Departures {
             dumped: dumped.collect(),
-            successors: BTreeMap::new(),
+            renamed: BTreeMap::new(),
         }
     }
 
-    /// Examines the next entry before the replay.
-    pub fn scan(&mut self, entry: &RawDocument) {
-        let Some((name, uuid)) = named_by(entry) else {
+    /// Examines the next operation of the replay.
+    pub fn pass(&mut self, operation: &RawDocument) {
+        let (Ok(object), namespace) = (operation.get_document("o"), text(operation, "ns")) else {
             return;
         };
-        let from = renamed_from(entry);
-        let source = from.and_then(|from| self.dumped.get_mut(from));
-        let moved = source.filter(|it| it.uuid == uuid).and_then(|source| {
-            source.has_left = true;
-            source.ends
-        });
-        let Some(dumped) = self.dumped.get_mut(&name) else {
-            return;
-        };
-        match (dumped.has_left, dumped.uuid == uuid) {
-            (false, true) => dumped.origin = from.map_or(Origin::Created, |_| Origin::Renamed),
-            (true, false) => {
-                // The dump may have read the successor twice, under its old name and under this one.
-                let ends = dumped.ends.zip(moved);
-                let has_end = |end: usize| ends.is_some_and(|(own, moved)| own[end] == moved[end]);
-                let names = self.successors.entry(uuid).or_default();
-                names.entry(name).or_insert([has_end(0), has_end(1)]);
+        match text(operation, "op") {
+            "i" => self.note_insert(namespace, operation, object),
+            "c" => {
+                self.note_drop(namespace.trim_end_matches("$cmd"), object);
+                self.note_name(operation);
             }
             _ => {}
         }
     }
 
-    /// Examines an operation of the replay.
-    pub fn pass(&mut self, operation: &RawDocument) {
-        if self.successors.is_empty() {
-            return;
+    fn note_insert(&mut self, namespace: &str, operation: &RawDocument, document: &RawDocument) {
+        if let Some(dumped) = self.dumped.get_mut(namespace)
+            && let Some((uuid, unseen)) = &mut dumped.successor
+            && uuid_of(operation).as_ref() == Some(uuid)
+        {
+            let inserted = xxh3_64(document.as_bytes());
+            unseen.retain(|end| *end != inserted);
+            dumped.is_successor_dumped |= unseen.is_empty();
         }
-        let names = uuid_of(operation).and_then(|uuid| self.successors.get_mut(&uuid));
-        let is_update = text(operation, "op") == "u";
-        let written = operation.get_document(if is_update { "o2" } else { "o" });
-        let (Some(names), Ok(written)) = (names, written) else {
+    }
+
+    /// `prefix` is the command's database, with a dot.
+    fn note_drop(&mut self, prefix: &str, command: &RawDocument) {
+        match command.iter().next() {
+            Some(Ok((verb, _))) if verb == "drop" => {
+                self.renamed
+                    .remove(&format!("{prefix}{}", text(command, "drop")));
+            }
+            Some(Ok((verb, _))) if verb == "dropDatabase" => {
+                self.renamed.retain(|name, _| !name.starts_with(prefix));
+            }
+            _ => {}
+        }
+    }
+
+    fn note_name(&mut self, operation: &RawDocument) {
+        let Some((name, uuid)) = named_by(operation) else {
             return;
         };
-        let written = Sample::of(written);
-        for (name, has_ends) in names {
-            let ends = self.dumped[name].ends.into_iter().flatten();
-            for (has_end, end) in has_ends.iter_mut().zip(ends) {
-                // An update's entry does not show the resulting document.
-                *has_end |= end == written || (is_update && end.id == written.id);
+        let from = renamed_from(operation);
+        if let Some(from) = from {
+            // The rename drops the collection that had its target's name.
+            self.renamed.remove(&name);
+            let mut dumped_name = self.renamed.remove(from);
+            if let Some(source) = self.dumped.get_mut(from).filter(|it| it.uuid == uuid) {
+                source.has_left = true;
+                dumped_name = Some(from.to_owned());
             }
+            self.renamed
+                .extend(dumped_name.map(|it| (name.clone(), it)));
+        }
+        let Some(dumped) = self.dumped.get_mut(&name) else {
+            return;
+        };
+        if !dumped.has_left && dumped.uuid == uuid {
+            dumped.origin = from.map_or(Origin::Created, |_| Origin::Renamed);
+        } else if dumped.has_left && from.is_none() {
+            dumped.successor = dumped.ends.map(|ends| (uuid, ends.0.to_vec()));
         }
     }
 
-    /// The documents that the dump lacks, as far as the replayed oplog shows.
-    pub fn lost(&self) -> Vec<String> {
-        let matches = self.successors.values().flatten();
-        let replaced = matches.filter(|(_, has_ends)| **has_ends == [true; 2]);
-        let replaced = BTreeSet::from_iter(replaced.map(|(name, _)| name));
-        let replaced = replaced.into_iter().map(|name| {
-            format!(
-                "the documents that {name} had when it was renamed: the dump has those of the next \
-                 collection of that name"
-            )
-        });
-        // The replay has dropped the earlier name of such a collection, trusting the dump.
-        let empty = self.left_empty(Origin::Renamed).map(|name| {
-            format!(
-                "the documents of {name}, if it had any: it was renamed during the dump, which has none"
-            )
-        });
-        replaced.chain(empty).collect()
-    }
-
-    /// Not errors, because a collection that was really empty leaves the same dump.
-    pub fn warnings(&self) -> impl Iterator<Item = String> {
-        self.left_empty(Origin::BeforeOplog).map(|name| {
-            format!(
-                "the oplog renames {name}, which is empty in the dump; if the dump read it after \
-                 that, its earlier documents are missing"
-            )
-        })
-    }
-
-    fn left_empty(&self, origin: Origin) -> impl Iterator<Item = &String> {
-        let is_meant = move |it: &Dumped| it.has_left && it.ends.is_none() && it.origin == origin;
-        let dumped = self.dumped.iter();
-        dumped.filter_map(move |(name, it)| is_meant(it).then_some(name))
+    /// Reports the renamed collections, after the replay.
+    pub fn report(&self, missing: &mut Vec<String>, warnings: &mut Vec<String>) {
+        for (current, name) in &self.renamed {
+            let dumped = &self.dumped[name];
+            match (dumped.ends, dumped.origin) {
+                // The oplog has all of its documents.
+                (None, Origin::Created) => {}
+                // The replay has dropped its earlier name, because the dump seemed to have it.
+                (None, Origin::Renamed) => missing.push(format!(
+                    "the documents of {name}, if it had any: it was renamed during the dump, which has none"
+                )),
+                _ if dumped.is_successor_dumped => missing.push(format!(
+                    "the documents that {name} had when it was renamed to {current}: the dump has \
+                     those of the next collection of that name"
+                )),
+                _ => warnings.push(format!(
+                    "the oplog renames {name} to {current}; if the dump read {name} after that, \
+                     {current} lacks its documents"
+                )),
+            }
+        }
     }
 }

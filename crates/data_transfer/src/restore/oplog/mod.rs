@@ -30,7 +30,7 @@ use crate::dump_format::{Documents, OLD_INDEXES, ROLES, USERS};
 use crate::progress::{CountingReader, TransferProgress};
 use arrivals::Arrivals;
 use departures::Departures;
-pub(super) use departures::{Ends, Sample};
+pub(super) use departures::Ends;
 
 const BATCH_OPERATIONS_MAX: usize = 1_000;
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -69,7 +69,6 @@ pub(super) fn replay(
     entries.rewind().map_err(TransferError::Output)?;
     for_each_entry(&entries, |entry| {
         replay.arrivals.scan(entry, &mut dumped);
-        replay.departures.scan(entry);
         Ok(())
     })?;
     entries.rewind().map_err(TransferError::Output)?;
@@ -81,10 +80,8 @@ pub(super) fn replay(
         Ok(())
     })?;
     replay.flush()?;
-    replay.lost.extend(replay.departures.lost());
     let omissions = replay.omissions.into_iter();
     let warnings = omissions.map(|(what, count)| format!("{what} (oplog operations: {count})"));
-    let warnings = warnings.chain(replay.departures.warnings());
     let missing = replay.empty_series.iter().map(|name| {
         format!(
             "the measurements of {name}: the oplog of Collection Store omits them; use cstore dump"
@@ -94,11 +91,14 @@ pub(super) fn replay(
     let missing = missing
         .chain(replay.lost)
         .chain(replay.unapplied.into_values());
+    let mut warnings = Vec::from_iter(warnings.chain(replay.indexes.notices.drain(..)));
+    let mut missing = Vec::from_iter(missing.chain(replay.accounts.missing()));
+    replay.departures.report(&mut missing, &mut warnings);
     Ok(Replayed {
         entries: applied,
         is_mismatched,
-        warnings: warnings.chain(replay.indexes.notices.drain(..)).collect(),
-        missing: missing.chain(replay.accounts.missing()).collect(),
+        warnings,
+        missing,
     })
 }
 
@@ -112,8 +112,8 @@ pub(super) trait Server {
     /// Whether the dump's collection of this name is being restored.
     fn restores(&self, name: &Namespace) -> bool;
 
-    /// The first and last document that the dump has under this namespace, if it has any.
-    fn dumped_ends(&self, namespace: &str) -> Option<Ends>;
+    /// The ends of the dumped collections that have documents, by namespace.
+    fn dumped_ends(&self) -> BTreeMap<String, Ends>;
 
     /// The UUIDs of the collections that are being restored, in hexadecimal, by namespace.
     fn dumped_uuids(&self) -> BTreeMap<String, String>;
@@ -229,9 +229,7 @@ impl<'a> Replay<'a> {
     /// Applies one operation.
     fn operation(&mut self, operation: &RawDocument) -> Result<(), TransferError> {
         let (kind, namespace) = (text(operation, "op"), text(operation, "ns"));
-        if matches!(kind, "i" | "u") {
-            self.departures.pass(operation);
-        }
+        self.departures.pass(operation);
         if kind == "n" || (kind != "c" && (self.skips(namespace) || self.is_outdated(namespace))) {
             return Ok(());
         }

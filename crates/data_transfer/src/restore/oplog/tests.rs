@@ -15,8 +15,8 @@ impl Server for Log {
         false
     }
 
-    fn dumped_ends(&self, _: &str) -> Option<Ends> {
-        None
+    fn dumped_ends(&self) -> BTreeMap<String, Ends> {
+        BTreeMap::new()
     }
 
     fn dumped_uuids(&self) -> BTreeMap<String, String> {

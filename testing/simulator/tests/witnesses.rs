@@ -1,4 +1,4 @@
-//! Clusters with witnesses: each scripted outage once, random faults, and the time of a failover.
+//! Clusters with witnesses: each scripted outage once, and the time of a failover.
 
 use simulator::checkers;
 use simulator::scenario::{Outage, Report, Settings, Workload, run};
@@ -35,10 +35,13 @@ fn the_cluster_survives_each_other_outage() {
     }
 }
 
-/// The times are simulated, so they repeat exactly.
+/// The times are simulated, so they repeat exactly. Elections start at a tick, which is about as
+/// long as a failover after a crash.
 #[test]
 #[ignore = "slow; .ci/run runs it"]
 fn a_failover_takes_about_as_long_as_with_three_data_members() {
+    const SEEDS: u64 = 6;
+    const TICK: u64 = 10_000;
     for script in Outage::ALL.into_iter().filter(|it| it.is_failover()) {
         let total = |has_witnesses| -> u64 {
             let settings = Settings {
@@ -46,12 +49,12 @@ fn a_failover_takes_about_as_long_as_with_three_data_members() {
                 operations: Some(0),
                 ..outage(script)
             };
-            let recoveries = (0..4).map(|seed| judge(seed, &settings).recovery);
+            let recoveries = (0..SEEDS).map(|seed| judge(seed, &settings).recovery);
             recoveries.map(|it| it.expect("it is measured").time).sum()
         };
         let (with_witness, without) = (total(true), total(false));
         assert!(
-            with_witness * 10 <= without * 12,
+            with_witness <= without * 12 / 10 + SEEDS * TICK,
             "{script:?}: {with_witness} us, and {without} us with three data members"
         );
     }

@@ -11,16 +11,17 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::str::FromStr;
 
-use consensus::MembershipChange;
+use consensus::{LogIndex, MembershipChange};
 use database::ReadLevel;
 use node::MembershipOutcome;
+use platform::Clock;
 
-use super::{Recovery, form, judge_at_rest};
+use super::{Recovery, form, judge_at_rest, nothing};
 use crate::Random;
 use crate::clock::{Micros, SECOND};
 use crate::faults::{Plan, is_electable};
 use crate::world::{CheckResult, DATA_DIR, Death, World};
-use cluster::Cluster;
+use cluster::{Cluster, PERIOD};
 
 /// Operations of the fixed workloads.
 pub(super) const OPERATIONS: u32 = 100;
@@ -29,6 +30,8 @@ const MEMBERS: usize = 3;
 const WITNESS: usize = 2;
 /// Acknowledged inserts that count as progress.
 const PROGRESS: usize = 5;
+/// Between two inserts during a failover, and so the resolution of its measurement.
+const FAILOVER_PERIOD: Micros = 2_000;
 /// Longer than a witness takes to remove entries below the floor.
 const WAIT_FOR_RELEASE: Micros = 3 * SECOND;
 
@@ -45,7 +48,8 @@ pub enum Outage {
     Replacements,
     /// A learner whose disk lags replaces a data member through a joint membership.
     JointChange,
-    /// Further witnesses ask to join, and a data member is destroyed beside two of them.
+    /// A second witness joins while a data member is absent, a third asks to, and a data member is
+    /// destroyed.
     MoreWitnesses,
     /// A witness asks to join a cluster that is held at the previous feature level.
     Upgrade,
@@ -136,6 +140,8 @@ pub(super) fn adapt(plan: &mut Plan, outage: Outage) {
     } else {
         // Small segments fill and are removed within a few seconds of inserts.
         plan.settings.log_segment_bytes = 16 << 10;
+        // With smaller memtables, a member that catches up flushes for longer than a script waits.
+        plan.settings.memtable_bytes = plan.settings.memtable_bytes.max(8 << 10);
     }
 }
 
@@ -158,7 +164,7 @@ pub(super) fn stages(
         Outage::Replacements => replacements(cluster, random),
         Outage::JointChange => joint_change(cluster, random),
         Outage::CorruptWitness => corrupt_witness(cluster),
-        Outage::MoreWitnesses => more_witnesses(cluster),
+        Outage::MoreWitnesses => more_witnesses(cluster, random),
         Outage::Upgrade => upgrade(cluster),
         Outage::FullUntilReturn
         | Outage::FullUntilRemoval
@@ -203,6 +209,8 @@ fn check_is_no_copy(cluster: &mut Cluster<'_>) -> CheckResult {
 pub(super) fn stop_each_voter(world: &mut World) -> CheckResult {
     world.end_maintenance(usize::MAX);
     let cluster = &mut Cluster::new(world);
+    // The smallest drawn memtables are flushed more slowly than the usual inserts fill them.
+    cluster.period = 10 * PERIOD;
     for at in 0..cluster.world.machines.len() {
         // Waiting for a write first lets the promotion of a learner finish.
         cluster.expect_writes(1, "at rest")?;
@@ -269,12 +277,23 @@ fn absent_witness(cluster: &mut Cluster<'_>, random: &mut Random) -> CheckResult
     cluster.insert_for(random.within(1..SECOND / 10))?;
     cluster.restart(leading)?;
     cluster.start(WITNESS)?;
-    if random.chance(1, 2) {
-        // The reset of the state and that of the WAL reach the disk one after the other.
-        cluster.until("the witness is not reset", |it| {
-            it.replica(WITNESS).first_index() > end.next()
-        })?;
-        cluster.insert_for(random.within(1..20_000))?;
+    if random.chance(2, 3) {
+        // The power fails before the witness has flushed its new position, or between that flush
+        // and the reset of its WAL.
+        let awaits_flush = random.chance(1, 2);
+        let is_reset = |world: &World| {
+            world.machines[WITNESS].node.as_ref().is_some_and(|node| {
+                let flushed = node.reader().engine().durable_version();
+                let start = node.replica().first_index().previous();
+                start > end && (!awaits_flush || flushed >= Some(start.0))
+            })
+        };
+        if !(cluster.world).run(cluster.world.now + 5 * SECOND, is_reset, nothing)? {
+            return Err("the witness is not reset".to_owned());
+        }
+        if !awaits_flush {
+            cluster.insert_for(random.within(1..2_000))?;
+        }
         cluster.restart(WITNESS)?;
     }
     cluster.expect_writes(PROGRESS, "with a restarted leader and a stale witness")?;
@@ -365,10 +384,20 @@ fn joint_change(cluster: &mut Cluster<'_>, random: &mut Random) -> CheckResult {
     cluster.await_voter(kept)
 }
 
-fn more_witnesses(cluster: &mut Cluster<'_>) -> CheckResult {
+fn more_witnesses(cluster: &mut Cluster<'_>, random: &mut Random) -> CheckResult {
+    // The new witness's log must not start after the absent member's ends.
+    let (leading, absent) = data_members(cluster)?;
+    cluster.truncate_beyond(&[leading], LogIndex(0))?;
+    let end = cluster.stop(absent, Death::PowerLost)?;
+    if random.chance(1, 2) {
+        cluster.truncate_beyond(&[leading], end)?;
+    }
     let second = cluster.add_witness();
     cluster.start(second)?;
+    cluster.insert_for(SECOND)?;
+    cluster.start(absent)?;
     cluster.await_voter(second)?;
+    cluster.await_voter(absent)?;
     let third = cluster.add_witness();
     cluster.expect_no_admission(third, "a third witness beside two data members")?;
     cluster.world.hosts[third].off = true;
@@ -396,13 +425,18 @@ fn failover(
     outage: Outage,
     random: &mut Random,
 ) -> Result<Micros, String> {
+    // The drawn clocks are days apart. A leader that is ahead first waits for the others' clocks.
+    let clocks = || cluster.world.machines.iter().map(|it| &it.clock);
+    let latest = clocks().map(Clock::wall_ms).max().unwrap_or(0);
+    clocks().for_each(|clock| clock.jump_wall(latest - clock.wall_ms()));
+    cluster.insert_for(SECOND / 5)?;
+    cluster.period = FAILOVER_PERIOD;
+    cluster.insert_for(random.within(10_000..60_000))?;
     let (leading, other) = data_members(cluster)?;
     if outage == Outage::LeaderCrashBesideStale {
         cluster.cut(leading, [other], true);
         cluster.insert_for(random.within(20_000..50_000))?;
     }
-    // Often the last insert has reached only one of the followers.
-    cluster.insert_for(random.within(1..1_500))?;
     if outage == Outage::LeaderCutOff {
         cluster.cut(leading, 0..MEMBERS, true);
     } else {
@@ -411,6 +445,7 @@ fn failover(
         cluster.stop(leading, Death::Killed)?;
     }
     let time = cluster.expect_writes(1, "after the failure of the leader")?;
+    cluster.period = PERIOD;
     cluster.cut(leading, 0..MEMBERS, false);
     cluster.start(leading)?;
     Ok(time)

@@ -20,8 +20,7 @@ use crate::scenario::{nothing, positions};
 use crate::workload::{Change, DATABASE, find};
 use crate::world::{CheckResult, Death, World};
 
-/// Between the starts of two inserts.
-const PERIOD: Micros = 10_000;
+pub(super) const PERIOD: Micros = 10_000;
 const TIME_LIMIT: Duration = Duration::from_secs(1);
 const DOCUMENT_BYTES: usize = 300;
 /// How long a script waits for one condition.
@@ -33,6 +32,8 @@ const ADMISSION_MAX: Micros = 2 * SECOND;
 
 pub(super) struct Cluster<'w> {
     pub world: &'w mut World,
+    /// Between the starts of two inserts.
+    pub period: Micros,
     next_id: i64,
     running: Vec<Insert>,
     acknowledged: BTreeSet<i64>,
@@ -55,6 +56,7 @@ impl<'w> Cluster<'w> {
     pub fn new(world: &'w mut World) -> Cluster<'w> {
         Cluster {
             world,
+            period: PERIOD,
             next_id: 0,
             running: Vec::new(),
             acknowledged: BTreeSet::new(),
@@ -81,7 +83,7 @@ impl<'w> Cluster<'w> {
                 let error = self.disk_full.as_deref().unwrap_or("no full disk");
                 return Err(format!("{failure} ({error}): {}", positions(self.world)));
             }
-            self.insert_for(PERIOD)?;
+            self.insert_for(self.period)?;
         }
         Ok(())
     }
@@ -90,7 +92,7 @@ impl<'w> Cluster<'w> {
         let end = self.world.now + duration;
         while self.world.now < end {
             self.begin_insert();
-            let until = end.min(self.world.now + PERIOD);
+            let until = end.min(self.world.now + self.period);
             self.world.run(until, |_| false, nothing)?;
             self.collect_results();
         }

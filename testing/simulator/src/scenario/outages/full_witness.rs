@@ -53,7 +53,15 @@ pub(super) fn run(cluster: &mut Cluster<'_>, outage: Outage, random: &mut Random
         }
         Outage::FullWithoutReserve => {
             cluster.world.limit_disk(WITNESS, 0);
+            let is_left_behind = random.chance(1, 2);
+            cluster.cut(WITNESS, [leading, absent], is_left_behind);
             cluster.start(absent)?;
+            if is_left_behind {
+                // Its reset needs a flush, and that needs the space of its old log.
+                let end = cluster.replica(WITNESS).last().index;
+                cluster.truncate_beyond(&[leading, absent], end)?;
+                cluster.cut(WITNESS, [leading, absent], false);
+            }
         }
         _ => cluster.start(absent)?,
     }

@@ -51,23 +51,6 @@ impl Replica {
         self.data_voters().into_iter().filter(holds).collect()
     }
 
-    /// On a leader: a witness with a full disk, if the recently active voters form no quorum
-    /// without such witnesses.
-    #[must_use]
-    pub fn needed_full_witness(&self) -> Option<NodeId> {
-        let (leader, latest) = (self.leader_of_witnesses()?, self.memberships.latest());
-        let is_full_witness = |id: NodeId| {
-            let progress = leader.progress.get(&id);
-            latest.is_witness(id) && progress.is_some_and(|it| it.disk_full == Some(true))
-        };
-        let stores = |id| !is_full_witness(id) && self.is_active(leader, id);
-        if latest.has_quorum(stores) {
-            return None;
-        }
-        let mut voters = latest.all_voters().into_iter();
-        voters.find(|id| is_full_witness(*id))
-    }
-
     /// Raises the floor as far as the acknowledgements allow.
     pub(crate) fn advance_witness_floor(&mut self) {
         let Some(leader) = self.leader_of_witnesses() else {
@@ -148,10 +131,5 @@ impl Replica {
     fn data_voters(&self) -> BTreeSet<NodeId> {
         let memberships = self.memberships.since(self.commit);
         memberships.flat_map(Membership::data_voters).collect()
-    }
-
-    fn is_active(&self, leader: &Leader, id: NodeId) -> bool {
-        let progress = leader.progress.get(&id);
-        id == self.config.id || progress.is_some_and(|it| it.is_recently_active(&self.config))
     }
 }

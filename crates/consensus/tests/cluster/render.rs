@@ -35,8 +35,8 @@ pub fn witness_state(replica: &Replica) -> String {
     for (id, _) in replica.progress().iter().filter(|(_, it)| it.awaits_floor) {
         text += &format!(", {id} awaits it");
     }
-    if let Some(id) = replica.needed_full_witness() {
-        text += &format!(", {id} is full and needed");
+    for (id, _) in replica.progress().iter().filter(|(_, it)| it.disk_full) {
+        text += &format!(", {id} is full");
     }
     text
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use database::topology::Kind;
 use node::{
-    Configured, DEFAULT_PRIORITY, MembershipChange, NodeId, Notice, Part, Severity,
+    Configured, DEFAULT_PRIORITY, MemberContext, MembershipChange, NodeId, Notice, Part, Severity,
     configured_record,
 };
 
@@ -33,10 +33,7 @@ const CONFIG_IN_USE: i32 = 21392;
 /// Warns once if a replica set configuration overrides flags that this member was started with.
 pub(crate) fn warn_of_overridden_flags(server: &Server) {
     let node = server.database.node();
-    let flags = node.announced_record();
-    let has_flags = flags.priority != DEFAULT_PRIORITY
-        || !flags.tags.is_empty()
-        || flags.write_concern_modes.iter().next().is_some();
+    let has_flags = has_overridable_flags(node.announced_record());
     let (notices, warned) = (server.diagnostics.notices.clone(), Once::new());
     node.on_change(Box::new(move |status| {
         let own = || status.member(status.id);
@@ -46,6 +43,13 @@ pub(crate) fn warn_of_overridden_flags(server: &Server) {
             warned.call_once(|| notices.warn(Part::Replication, sentence));
         }
     }));
+}
+
+/// A witness has priority 0 without any flag.
+fn has_overridable_flags(flags: &MemberContext) -> bool {
+    (flags.priority != DEFAULT_PRIORITY && !flags.witness)
+        || !flags.tags.is_empty()
+        || flags.write_concern_modes.iter().next().is_some()
 }
 
 /// Looks for disconnected members until the task is dropped.
@@ -175,5 +179,21 @@ pub(crate) async fn log_transitions(server: Arc<Server>) {
         if views.changed().await.is_err() {
             return;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_priority_of_a_witness_is_not_a_flag() {
+        let passive = MemberContext {
+            priority: 0,
+            ..MemberContext::default()
+        };
+        assert!(has_overridable_flags(&passive));
+        let witness = MemberContext::decode(&node::witness_record(&passive.encode()));
+        assert!(!has_overridable_flags(&witness));
     }
 }

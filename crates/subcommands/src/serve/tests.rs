@@ -209,7 +209,13 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         "--hidden",
         "hidden = true",
         "hidden = false",
-        "priority: 0, non_voting: false, hidden: true",
+        "priority: 0, non_voting: false, witness: false, hidden: true",
+    ),
+    (
+        "--witness",
+        "witness = true",
+        "witness = false",
+        "witness: true",
     ),
     (
         "--tag=region=eu,rack=2",

@@ -129,6 +129,15 @@ pub enum Error {
         /// The index of an entry that is missing from the member's log or differs from it.
         index: u64,
     },
+    /// The member belongs to the old cluster of a forced reconfiguration.
+    #[error(
+        "a forced reconfiguration has replaced this cluster, so its writes are not backed up. Stop \
+         its members; to keep it instead, stop the new cluster and delete {url}"
+    )]
+    Replaced {
+        /// The URL of the object that records the replacement.
+        url: String,
+    },
     /// A member's report of a recorded fork.
     #[error(
         "{url} also has another history of this cluster, from a clone or a rollback, and nothing \

@@ -23,6 +23,8 @@ pub(crate) const CLAIMS: &str = "claims";
 pub(crate) const DATA: &str = "data";
 pub(crate) const FORKS: &str = "forks";
 pub(crate) const PREDECESSORS: &str = "predecessors";
+/// An empty object that the successor of a forced reconfiguration puts into the old directory.
+pub(crate) const REPLACED: &str = "replaced";
 pub(crate) const RETENTION: &str = "retention";
 pub(crate) const REVISIONS: &str = "revisions";
 pub(crate) const SHIPPED: &str = "shipped";
@@ -164,7 +166,12 @@ impl Repository {
         if clusters.len() > 1 {
             let described = clusters.iter().map(|(cluster, backups)| {
                 let time = format_time(backups[backups.len() - 1].taken_ms);
-                format!("{} (last backup {time})", hex(&cluster.id))
+                // The replaced cluster can have the later backup, so the times would mislead.
+                let note = match cluster.exists(REPLACED) {
+                    Ok(true) => "replaced by a forced reconfiguration; ",
+                    Ok(false) | Err(_) => "",
+                };
+                format!("{} ({note}last backup {time})", hex(&cluster.id))
             });
             let (url, clusters) = (self.url(), described.collect::<Vec<_>>().join(", "));
             return Err(Error::SeveralClusters { url, clusters });
@@ -347,6 +354,14 @@ impl ClusterDirectory {
         let keys: Vec<_> = names.into_iter().map(|it| self.key_of(&it)).collect();
         if !keys.is_empty() {
             self.store().delete(&keys)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the members of this cluster stop writing here. Does not recreate a deleted directory.
+    pub fn mark_replaced(&self) -> Result<(), Error> {
+        if self.exists(KEY_CHECK)? && !self.exists(REPLACED)? {
+            self.create(REPLACED, b"")?;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use super::timeline::{Sample, Timeline};
 use crate::error::Error;
 use crate::findings::Findings;
 use crate::names::BackupName;
-use crate::repository::ClusterDirectory;
+use crate::repository::{ClusterDirectory, REPLACED};
 use crate::wal::LogObject;
 
 /// The schedule of continuous backup.
@@ -29,6 +29,8 @@ pub struct AgentSettings {
     pub bytes_per_second: u64,
     /// The name of the replica set, which is recorded in each backup.
     pub replica_set: String,
+    /// The cluster that this one has replaced in a forced reconfiguration.
+    pub predecessor: Option<[u8; 16]>,
 }
 
 /// A task that fails and recovers independently of the others.
@@ -102,13 +104,15 @@ pub(crate) struct Progress {
     /// A backup that needs a successor, and why.
     pub need: Option<(BackupName, Need)>,
     pub newest_backup: Option<BackupName>,
+    /// Whether the repository says that another cluster has replaced this one.
+    is_replaced: bool,
     /// The current error of each task, indexed by [`Task`].
     errors: [Option<String>; 6],
 }
 
 impl Progress {
     pub fn may_write(&self) -> bool {
-        self.is_own_history && !self.must_choose_history()
+        self.is_own_history && !self.is_replaced && !self.must_choose_history()
     }
 
     pub fn must_choose_history(&self) -> bool {
@@ -141,6 +145,18 @@ impl Context {
             notices,
             progress: Mutex::default(),
         })
+    }
+
+    /// Fails, and suspends all tasks but this check, while the cluster is marked as replaced. An old
+    /// majority may reach the repository long before it reaches a survivor.
+    pub fn check_not_replaced(&self) -> Result<(), Error> {
+        let is_replaced = self.cluster.exists(REPLACED)?;
+        self.progress.lock().is_replaced = is_replaced;
+        if is_replaced {
+            let url = self.cluster.url(REPLACED);
+            return Err(Error::Replaced { url });
+        }
+        Ok(())
     }
 
     /// The duration of `count` WAL intervals.

@@ -106,6 +106,7 @@ impl Scheduler {
 
     fn poll(&mut self, view: &View) -> Result<(), Error> {
         let context = self.context.clone();
+        context.check_not_replaced()?;
         let dated = context.cluster.dated_backups()?;
         let backups: Vec<_> = dated.iter().map(|(name, _)| *name).collect();
         self.note_newest(backups.last().copied());

@@ -136,6 +136,7 @@ impl Shipper {
 
     fn ship(&mut self, is_stopping: bool) -> Result<bool, Error> {
         let context = self.context.clone();
+        context.check_not_replaced()?;
         // An upload to the branch of a resolved fork would be lost, and one from the discarded
         // history would join the kept one.
         let history = context.cluster.history();
@@ -214,6 +215,7 @@ impl Shipper {
     /// listing of segments starts.
     fn start(&mut self) -> Result<u64, Error> {
         self.context.cluster.check_key()?;
+        self.fence_predecessor();
         self.choose_history()?;
         let context = &self.context;
         let backups = context.cluster.backups()?;
@@ -224,6 +226,17 @@ impl Shipper {
         progress.shipped = oldest.max(log_start);
         progress.skipped_to = progress.shipped;
         Ok(progress.shipped.saturating_sub(1))
+    }
+
+    /// A failure must not hold up this cluster's own backups. Each survivor tries at each start.
+    fn fence_predecessor(&self) {
+        let Some(id) = self.context.settings.predecessor else {
+            return;
+        };
+        if let Err(error) = self.context.cluster.repository.cluster(id).mark_replaced() {
+            let text = format!("cannot stop the backups of the replaced cluster: {error}");
+            self.context.notices.warn(node::Part::Storage, text);
+        }
     }
 
     fn choose_history(&mut self) -> Result<(), Error> {

@@ -247,9 +247,10 @@ fn a_follower_that_ships_first_after_a_snapshot_leaves_no_gap() {
             member.is_cut_off = *id != 3;
             member.log_start = if *id == 3 { snapshot } else { 0 };
         }
+        let earlier = world.keys("/predecessors/").len();
         world.restart(3);
         world.run(5, "write");
-        assert_eq!(world.keys("/predecessors/").len(), 1);
+        assert_eq!(world.keys("/predecessors/").len(), earlier + 1);
         world.heal();
         settle(&world);
         assert_eq!(problems(&world), [""; 0]);

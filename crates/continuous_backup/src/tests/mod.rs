@@ -4,6 +4,7 @@ mod attribution;
 mod deletion;
 mod health;
 mod joins;
+mod replacement;
 mod resumption;
 mod world;
 mod write_once;

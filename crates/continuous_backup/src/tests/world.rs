@@ -173,6 +173,7 @@ impl World {
                 wal_interval: Duration::from_secs(2),
                 bytes_per_second: 0,
                 replica_set: "set".to_owned(),
+                predecessor: None,
             },
             key: seed.is_multiple_of(2).then(|| Key::derive(b"secret")),
             agents: MEMBERS.map(|id| (id, Agent::default())).collect(),

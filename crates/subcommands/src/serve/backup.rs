@@ -132,6 +132,8 @@ pub(super) fn resolve(
         wal_interval: options.backup_wal_interval.0,
         bytes_per_second: options.backup_mib_per_second.saturating_mul(1 << 20),
         replica_set: options.replica_set.clone(),
+        // Known only once the node has started.
+        predecessor: None,
     };
     Ok(Some((repository, settings)))
 }

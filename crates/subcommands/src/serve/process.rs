@@ -10,7 +10,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use continuous_backup::Agent;
+use continuous_backup::{Agent, AgentSettings};
+use node::succession::Succession;
 use node::{ExitReason, Node, NodeConfig, Notices, Part, StartError, StartMode};
 use platform::OsDisk;
 use server::{LogFormat, ProgramLog, RunningServer};
@@ -189,8 +190,15 @@ fn start_backup(settings: &Settings, node: &Node) -> Result<Option<Agent>, Serve
     let Some((repository, schedule)) = backup else {
         return Ok(None);
     };
+    // The start has just read this file, and would have failed on it.
+    let succession = Succession::confirmed(&OsDisk, &settings.node.data_dir).unwrap_or_default();
+    let succession = succession.filter(|it| it.new_cluster == node.status().cluster_id);
+    let schedule = AgentSettings {
+        predecessor: succession.map(|it| it.old_cluster),
+        ..schedule.clone()
+    };
     let source = node.backup_source();
-    let agent = Agent::start(source, repository, schedule.clone(), settings.log.notices());
+    let agent = Agent::start(source, repository, schedule, settings.log.notices());
     agent.map(Some).map_err(ServeError::Runtime)
 }
 

@@ -1,12 +1,15 @@
 //! `replSetReconfig` with `force` on real processes that have lost their majority.
 
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bson::{Bson, Document, doc};
 use end_to_end::{Cluster, PATIENCE, credential};
 use mongodb::Client;
 use mongodb::error::ErrorKind;
+
+use crate::full_disk::SmallDisk;
 
 const ALLOW: &str = "--allow-forced-reconfig";
 const PASSWORD: &str = "a long password";
@@ -180,6 +183,15 @@ async fn a_stale_survivor_takes_the_newer_log_of_another_and_keeps_users_and_dri
         directories(repository.path()) == 2
     })
     .await;
+    until("the old cluster's backups are not fenced", async || {
+        let directories = std::fs::read_dir(repository.path()).expect("readable");
+        let marked = directories.filter(|it| {
+            it.as_ref()
+                .is_ok_and(|it| it.path().join("replaced").exists())
+        });
+        marked.count() == 1
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -249,4 +261,120 @@ async fn a_member_that_may_not_lead_passes_the_command_to_one_without_the_flag()
     await_voters(&cluster, 2, 2).await;
     assert_eq!(count(&client).await, 10);
     assert!(cluster.data_dir(asked).join("former-1").exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_majority_is_fenced_after_two_reconfigurations_and_its_writes_can_be_kept() {
+    let mut cluster = Cluster::start_with(3, &[ALLOW]).await;
+    insert(&cluster.client().await, 0..1).await;
+    lose(&mut cluster, &[0, 1], &[2]).await;
+    let alone = [seat(&cluster, 2, doc! {})];
+    assert_warns(&force(&cluster.direct(2).await, &alone).await);
+    await_voters(&cluster, 2, 1).await;
+    let added = cluster.add_member_through(&[2]);
+    await_voters(&cluster, 2, 2).await;
+    lose(&mut cluster, &[added], &[2]).await;
+    assert_warns(&force(&cluster.direct(2).await, &alone).await);
+    await_voters(&cluster, 2, 1).await;
+
+    cluster.kill(2);
+    (0..2).for_each(|member| cluster.start_member(member));
+    let old_primary = cluster.leader_among(&[0, 1]).await;
+    insert(&cluster.direct(old_primary).await, 1..5).await;
+    // A member that cannot record the fence reports that, and tries again.
+    let obstacle = cluster.data_dir(0).join("succession.new");
+    std::fs::create_dir(&obstacle).expect("writable");
+    cluster.start_member(2);
+    until("the failure is not logged", async || {
+        cluster.log(0).contains("cannot record that")
+    })
+    .await;
+    std::fs::remove_dir(&obstacle).expect("empty");
+    for member in 0..2 {
+        assert_fenced(&mut cluster, member).await;
+    }
+
+    cluster.kill(2);
+    for member in 0..2 {
+        std::fs::remove_file(cluster.data_dir(member).join("succession")).expect("present");
+        cluster.start_member(member);
+    }
+    let old_primary = cluster.leader_among(&[0, 1]).await;
+    assert_eq!(count(&cluster.direct(old_primary).await).await, 5);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_founder_without_space_for_the_newer_log_changes_nothing() {
+    let mut cluster = Cluster::start_with(4, &[ALLOW]).await;
+    let client = cluster.client().await;
+    assert!(cluster.stop(3));
+    let (data_dir, copy) = (
+        cluster.data_dir(3).to_owned(),
+        tempfile::tempdir().expect("a directory"),
+    );
+    let copy_all = |from: &Path, to: &Path| {
+        let copied = Command::new("cp")
+            .arg("-a")
+            .arg(from.join("."))
+            .arg(to)
+            .status();
+        assert!(copied.expect("cp runs").success());
+    };
+    copy_all(&data_dir, copy.path());
+    let disk = match SmallDisk::mount(&data_dir, 400) {
+        Ok(disk) => disk,
+        Err(reason) => return test_support::skip(reason),
+    };
+    copy_all(copy.path(), &data_dir);
+    let orders = client.database("shop").collection("orders");
+    for _ in 0..40 {
+        let order = doc! { "text": "x".repeat(1 << 20) };
+        orders.insert_one(order).await.expect("acknowledged");
+    }
+    lose(&mut cluster, &[0, 1], &[2]).await;
+    cluster.start_member(3);
+    let operator = cluster.direct(3).await;
+    config(&cluster, 3).await;
+    disk.leave(70);
+
+    let members = [2, 3].map(|member| seat(&cluster, member, doc! {}));
+    assert_fails(&force(&operator, &members).await, 14031, "more disk space");
+    assert!(!data_dir.join("succession.wal").exists());
+    disk.make_room();
+    assert_warns(&force(&operator, &members).await);
+    await_voters(&cluster, 3, 2).await;
+    assert_eq!(count(&client).await, 40);
+    cluster.kill(3);
+}
+
+/// A voter would fetch the witness's log by itself, before the command.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stale_learner_copies_the_log_of_a_witness() {
+    let mut cluster = Cluster::start_with(2, &[ALLOW]).await;
+    let witness = cluster.add_member_with(&["--witness"]);
+    cluster.wait_for_voters(3).await;
+    let client = cluster.client().await;
+    let learner = cluster.add_member_with(&["--learner"]);
+    let everywhere =
+        doc! { "insert": "orders", "documents": [{ "_id": 0 }], "writeConcern": { "w": 3 } };
+    until("the learner has not joined", async || {
+        column(&config(&cluster, 0).await, "host").len() == 4
+    })
+    .await;
+    let reply = client.database("shop").run_command(everywhere).await;
+    assert!(!reply.expect("written").contains_key("writeConcernError"));
+    assert!(cluster.stop(learner));
+    // From here on, no write is acknowledged without the witness.
+    assert!(cluster.stop(1));
+    insert(&client, 1..100).await;
+    lose(&mut cluster, &[0], &[witness]).await;
+    cluster.start_member(learner);
+
+    let arbiter = seat(&cluster, witness, doc! { "arbiterOnly": true });
+    let members = [seat(&cluster, learner, doc! {}), arbiter];
+    let reply = force(&cluster.direct(learner).await, &members).await;
+    let source = format!("({}) up to entry", cluster.listen(witness));
+    assert!(reply.to_string().contains(&source), "{reply}");
+    await_voters(&cluster, learner, 2).await;
+    assert_eq!(count(&client).await, 100);
 }

@@ -25,10 +25,10 @@ const BLOCK_BYTES: usize = 64 << 10;
 const OUT_OF_DISK_SPACE: i32 = 14031;
 
 /// A file system in memory; unmounted when dropped.
-struct SmallDisk(PathBuf);
+pub(crate) struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    fn mount(directory: &Path, mib: usize) -> Result<SmallDisk, String> {
+    pub fn mount(directory: &Path, mib: usize) -> Result<SmallDisk, String> {
         std::fs::create_dir_all(directory).map_err(|error| error.to_string())?;
         let size = format!("size={mib}m");
         let mount = Command::new("mount")
@@ -54,7 +54,7 @@ impl SmallDisk {
     }
 
     /// Takes all the room but `mib`.
-    fn leave(&self, mib: u64) {
+    pub fn leave(&self, mib: u64) {
         let df = Command::new("df")
             .args(["--output=avail", "-B1"])
             .arg(&self.0)
@@ -73,7 +73,7 @@ impl SmallDisk {
             .expect("there is room");
     }
 
-    fn make_room(&self) {
+    pub fn make_room(&self) {
         std::fs::remove_file(self.filler()).expect("the file is there");
     }
 

@@ -33,6 +33,8 @@ pub(crate) const FORMER_PREFIX: &str = "former-";
 pub(crate) const SUCCESSION: &str = "succession";
 /// The same, before the founder of the new cluster has decided.
 pub(crate) const SUCCESSION_OFFER: &str = "succession.offer";
+/// With the old cluster's id, the name of an earlier [`SUCCESSION`] file.
+pub(crate) const SUCCEEDED_PREFIX: &str = "succeeded-";
 /// The founder's copy of another member's log entries.
 pub(crate) const SUCCESSION_LOG: &str = "succession.wal";
 /// Temporary files of queries that exceed their memory limit.
@@ -77,6 +79,7 @@ pub fn is_ours(name: &str) -> bool {
         || BESIDE.contains(&name)
         || name.starts_with(ASIDE_PREFIX)
         || name.starts_with(FORMER_PREFIX)
+        || name.starts_with(SUCCEEDED_PREFIX)
 }
 
 /// Whether an entry of this name shows that the directory has belonged to a member.

@@ -3,14 +3,15 @@
 //! Each member of the old cluster has one [`Duty`]. It first stores its duty as an offer, which has
 //! no effect, and confirms it by a rename once the founder has confirmed its own. The next start
 //! carries out the duty of a directory that still belongs to the old cluster, and resumes it after
-//! a crash. The file stays afterwards, so that the member can tell old members what happened.
+//! a crash. The file stays afterwards, under another name after a further succession, so that the
+//! member can tell old members what happened.
 //!
 //! Only an offer admits a member to the new cluster. A copy of a survivor's old directory is
 //! therefore fenced like any old member, and cannot take the survivor's new id.
 //!
 //! The server decides on the duties (`server/src/mongo_wire/replica_set/forced`).
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use consensus::{LogPosition, Membership, NodeId, Term};
 use platform::Disk;
@@ -22,7 +23,9 @@ use crate::config::{GROUP, NodeConfig};
 use crate::directory::engine_dirs;
 use crate::directory::entry_codec::{decode_membership, encode_membership, start_of};
 use crate::directory::identity::Identity;
-use crate::directory::layout::{self, SUCCESSION, SUCCESSION_LOG, SUCCESSION_OFFER};
+use crate::directory::layout::{
+    self, SUCCEEDED_PREFIX, SUCCESSION, SUCCESSION_LOG, SUCCESSION_OFFER,
+};
 use crate::directory::small_file::{self, seal, unseal, value};
 use crate::error::StartError;
 use crate::hex::{hex, unhex};
@@ -66,7 +69,23 @@ pub enum Duty {
 impl Succession {
     /// The confirmed succession of a directory.
     pub fn confirmed<D: Disk>(disk: &D, data_dir: &Path) -> Result<Option<Self>, StartError> {
-        let path = data_dir.join(SUCCESSION);
+        Self::read(disk, data_dir.join(SUCCESSION))
+    }
+
+    /// The cluster that has replaced `cluster`, if this directory has ever recorded one.
+    pub fn successor_of<D: Disk>(
+        disk: &D,
+        data_dir: &Path,
+        cluster: [u8; 16],
+    ) -> Result<Option<[u8; 16]>, StartError> {
+        let found = match Self::confirmed(disk, data_dir)? {
+            Some(last) if last.old_cluster == cluster => Some(last),
+            _ => Self::read(disk, data_dir.join(earlier_name(cluster)))?,
+        };
+        Ok(found.map(|it| it.new_cluster))
+    }
+
+    fn read<D: Disk>(disk: &D, path: PathBuf) -> Result<Option<Self>, StartError> {
         let Some(text) = small_file::read(disk, &path)? else {
             return Ok(None);
         };
@@ -106,6 +125,10 @@ impl Succession {
         old_cluster: [u8; 16],
         new_cluster: [u8; 16],
     ) -> Result<(), StartError> {
+        if let Some(earlier) = Self::confirmed(disk, data_dir)? {
+            let name = earlier_name(earlier.old_cluster);
+            small_file::replace(disk, data_dir, &name, &seal(&earlier.render()))?;
+        }
         let offer = Offer::load(disk, data_dir)?.map(|offer| offer.succession);
         if offer.is_none_or(|it| (it.old_cluster, it.new_cluster) != (old_cluster, new_cluster)) {
             let fenced = Succession {
@@ -333,6 +356,10 @@ fn found<D: Disk>(
     );
     config.notices.warn(Part::Replication, sentence);
     Ok(())
+}
+
+fn earlier_name(old_cluster: [u8; 16]) -> String {
+    format!("{SUCCEEDED_PREFIX}{}", hex(&old_cluster))
 }
 
 fn has_staged_log<D: Disk>(disk: &D, data_dir: &Path) -> Result<bool, StartError> {

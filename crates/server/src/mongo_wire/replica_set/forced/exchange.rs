@@ -59,8 +59,7 @@ pub(super) fn ask(
     };
     match answer {
         Some(Answer::Replaced(successor)) => {
-            let step = Step::Confirm { successor };
-            self::answer(server, &Request { cluster, step })?;
+            accept_replacement(server, successor)?;
             let message = format!(
                 "another forced reconfiguration has already replaced this cluster by cluster {}; \
                  reconnect, and see rs.conf()",
@@ -90,11 +89,10 @@ pub(super) fn answer(server: &Server, request: &Request) -> Result<Answer, Start
     let (node, data_dir) = (server.database.node(), &server.settings.data_dir);
     let status = node.status();
     let _files = server.succession.lock();
-    let confirmed = Succession::confirmed(&OsDisk, data_dir)?;
-    if let Some(confirmed) = confirmed.filter(|it| it.old_cluster == request.cluster) {
+    if let Some(confirmed) = Succession::successor_of(&OsDisk, data_dir, request.cluster)? {
         return Ok(match request.step {
-            Step::Confirm { successor } if successor == confirmed.new_cluster => Answer::Done,
-            _ => Answer::Replaced(confirmed.new_cluster),
+            Step::Confirm { successor } if successor == confirmed => Answer::Done,
+            _ => Answer::Replaced(confirmed),
         });
     }
     if status.cluster_id != request.cluster {
@@ -127,14 +125,41 @@ pub(super) fn answer(server: &Server, request: &Request) -> Result<Answer, Start
             return reserve(server, successor, NodeId(founder), duty);
         }
         Step::Withdraw { successor } => {
-            let offer = Offer::load(&OsDisk, data_dir)?;
-            if offer.is_some_and(|it| it.succession.new_cluster == successor) {
+            if has_offer(server, successor)? {
                 Offer::withdraw(&OsDisk, data_dir)?;
             }
         }
-        Step::Confirm { successor } => confirm(server, successor)?,
+        Step::Confirm { successor } => {
+            // A member that has a leader accepts no offer, so no request can fence it.
+            if !has_offer(server, successor)? {
+                let reason = format!("member {} is not reserved", status.id.0);
+                return Ok(Answer::Busy(reason));
+            }
+            confirm(server, successor)?;
+        }
     }
     Ok(Answer::Done)
+}
+
+fn has_offer(server: &Server, successor: [u8; 16]) -> Result<bool, StartError> {
+    let offer = Offer::load(&OsDisk, &server.settings.data_dir)?;
+    Ok(offer.is_some_and(|it| it.succession.new_cluster == successor))
+}
+
+/// Acts on the answer of a peer that `successor` has replaced this member's cluster.
+fn accept_replacement(server: &Server, successor: [u8; 16]) -> Result<(), Failure> {
+    let _files = server.succession.lock();
+    if *server.invited.borrow() {
+        return Ok(());
+    }
+    confirm(server, successor).map_err(|error| {
+        let message = format!(
+            "a forced reconfiguration has replaced this member's cluster by cluster {}, but the \
+             member cannot record that, so stop it: {error}",
+            hex(&successor)
+        );
+        Failure::new(Code::InternalError, message)
+    })
 }
 
 /// Stores an offer, unless another founder holds this member. The caller holds

@@ -5,9 +5,10 @@
 
 use std::time::Instant;
 
+use node::directory::layout::engine_root;
 use node::succession::{Duty, StagedLog};
 use node::{Part, hex};
-use platform::OsDisk;
+use platform::{OsDisk, file_system_space};
 use server_messages::forced::{Answer, Step};
 
 use super::exchange::{
@@ -15,6 +16,7 @@ use super::exchange::{
 };
 use super::plan::Plan;
 use super::survey::{Survey, Survivor};
+use crate::failure::{Code, Failure};
 use crate::mongo_wire::replica_set::changes::refused;
 use crate::mongo_wire::server::Server;
 
@@ -64,6 +66,7 @@ fn copy_log(server: &Server, survey: &Survey) -> Result<(), Setback> {
         }
     }
     let mut staged = StagedLog::create(&OsDisk, data_dir, after)?;
+    let mut bytes = 0;
     while after.index < source.log.last.index {
         let step = Step::Entries {
             after: message_of(after),
@@ -72,12 +75,30 @@ fn copy_log(server: &Server, survey: &Survey) -> Result<(), Setback> {
         match ask(server, source.peer.as_deref(), step)? {
             Some(Answer::Entries(Some(entries))) if !entries.is_empty() => {
                 staged.extend(entries.iter().map(|entry| &entry.bytes[..]))?;
+                bytes += entries.iter().map(|it| it.bytes.len() as u64).sum::<u64>();
             }
             other => return Err(unexpected(source, other.as_ref())),
         }
         after = staged.last()?;
     }
-    Ok(())
+    Ok(require_space(server, own, bytes)?)
+}
+
+/// The copied entries are applied after the decision, when a full disk would leave no member
+/// running. Twice their size allows for indexes and compaction.
+fn require_space(server: &Server, own: &Survivor, copied_bytes: u64) -> Result<(), Failure> {
+    let needed = 2 * copied_bytes;
+    match file_system_space(&engine_root(&server.settings.data_dir)) {
+        Ok(space) if space.available_bytes < needed => {
+            let message = format!(
+                "nothing was changed: {own} needs {} MiB more disk space to apply the newest log",
+                (needed - space.available_bytes).div_ceil(1 << 20)
+            );
+            Err(Failure::new(Code::OutOfDiskSpace, message))
+        }
+        // A file system that does not report its space is no reason to stay without a primary.
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 fn too_far_behind(own: &Survivor, source: &Survivor) -> Setback {

@@ -26,13 +26,14 @@ use std::time::Duration;
 use bson::{RawDocument, RawDocumentBuf};
 use database::containment::blocking;
 use node::succession::PeerState;
+use node::{FEATURE_LEVEL_FORCED_RECONFIG, Part};
 use platform::{Entropy, OsEntropy};
 use server_messages::forced::{Answer, Reply, Request, Step};
 use server_messages::{decode, encode};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
-pub(super) use self::exchange::REQUEST;
+pub(crate) use self::exchange::REQUEST;
 use self::exchange::{Setback, ask, unexpected};
 use self::plan::{ACTION, Plan};
 use self::survey::{Survey, Survivor};
@@ -86,14 +87,25 @@ pub(super) fn answer(server: &Arc<Server>, tasks: &Handle, body: &[u8]) -> Resul
 /// Asks the members that refuse or miss this member's connections whether its cluster has been
 /// replaced, until the task is dropped. This fences an old majority too, once a partition heals.
 pub(crate) async fn watch_for_successor(server: Arc<Server>) {
+    let mut has_warned = false;
     loop {
         sleep(WATCH_PERIOD).await;
+        if server.database.status().feature_level < FEATURE_LEVEL_FORCED_RECONFIG {
+            continue;
+        }
         for peer in server.database.node().peer_health().into_values() {
             if peer.state == PeerState::Unreachable {
                 let asker = server.clone();
                 // `ask` itself acts on the only answer that matters.
-                let greeting = move || drop(ask(&asker, Some(&peer.address.0), Step::Greet));
-                drop(blocking(&server.database, "a replica set request", greeting).await);
+                let greeting = move || ask(&asker, Some(&peer.address.0), Step::Greet);
+                let outcome = blocking(&server.database, "a replica set request", greeting).await;
+                if let Ok(Err(Setback::Failed(failure))) = outcome
+                    && failure.code == Code::InternalError
+                    && !std::mem::replace(&mut has_warned, true)
+                {
+                    let notices = &server.diagnostics.notices;
+                    notices.warn(Part::Replication, failure.message);
+                }
             }
         }
     }

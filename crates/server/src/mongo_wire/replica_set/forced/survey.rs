@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use node::directory::entry_codec::decode_membership;
-use node::succession::LogExtent;
+use node::succession::{LogExtent, LogPosition};
 use node::{FEATURE_LEVEL_FORCED_RECONFIG, MemberContext, Membership, NodeId, NodeStatus, Term};
 use server_messages::forced::{Answer, Report, Step};
 
@@ -44,7 +44,7 @@ impl Survey {
                 "{led} is in contact with the primary"
             )));
         }
-        let source = best_log(server, &survivors)?;
+        let source = best_log(&survivors, |survivor, at| holds(server, survivor, at))?;
         let mut status = NodeStatus::clone(&server.database.status());
         status.membership = survivors[&source].membership.clone();
         status.term = survivors
@@ -166,27 +166,33 @@ fn find_survivors(server: &Server) -> Result<BTreeMap<NodeId, Survivor>, Setback
 /// The survivor whose log would win an election, among those that hold every entry that a survivor
 /// has applied. Without a majority the first does not imply the second: a log can end in a later
 /// term with entries that were overwritten elsewhere (Figure 8 of the Raft paper).
-fn best_log(server: &Server, survivors: &BTreeMap<NodeId, Survivor>) -> Result<NodeId, Setback> {
+fn best_log(
+    survivors: &BTreeMap<NodeId, Survivor>,
+    holds: impl Fn(&Survivor, LogPosition) -> Result<bool, Setback>,
+) -> Result<NodeId, Setback> {
     let furthest = survivors.values().max_by_key(|it| it.log.applied.index);
     let furthest = furthest.expect("this member has answered");
     let mut candidates: Vec<&Survivor> = survivors.values().collect();
     // Among equal logs this member's is the best, because it need not be copied.
     candidates.sort_unstable_by_key(|it| (it.log_rank(), it.peer.is_none()));
     for candidate in candidates.into_iter().rev() {
-        if candidate.log.applied == furthest.log.applied {
+        let committed = furthest.log.applied;
+        if candidate.log.applied == committed || holds(candidate, committed)? {
             return Ok(candidate.id);
-        }
-        let step = Step::Entries {
-            after: message_of(furthest.log.applied),
-            bytes_max: 0,
-        };
-        match ask(server, candidate.peer.as_deref(), step)? {
-            Some(Answer::Entries(Some(_))) => return Ok(candidate.id),
-            Some(Answer::Entries(None)) => {}
-            other => return Err(unexpected(candidate, other.as_ref())),
         }
     }
     Ok(furthest.id)
+}
+
+fn holds(server: &Server, survivor: &Survivor, position: LogPosition) -> Result<bool, Setback> {
+    let step = Step::Entries {
+        after: message_of(position),
+        bytes_max: 0,
+    };
+    match ask(server, survivor.peer.as_deref(), step)? {
+        Some(Answer::Entries(entries)) => Ok(entries.is_some()),
+        other => Err(unexpected(survivor, other.as_ref())),
+    }
 }
 
 fn has_majority(evidence: &str) -> Setback {
@@ -194,4 +200,57 @@ fn has_majority(evidence: &str) -> Setback {
         "the set has not lost its majority: {evidence}. Send the configuration to the primary"
     );
     Failure::new(Code::NotWritablePrimary, message).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use node::succession::LogIndex;
+
+    use super::*;
+
+    /// Each log is the terms of its entries, and its applied index. The first is this member's.
+    fn best_of(logs: &[(&[u64], u64)]) -> u64 {
+        let at = |id: NodeId, index: u64| {
+            let term = Term(*logs[id.0 as usize - 1].0.get(index as usize - 1)?);
+            let index = LogIndex(index);
+            Some(LogPosition { index, term })
+        };
+        let survivor = |(id, (terms, applied)): (NodeId, &(&[u64], u64))| {
+            let [start, applied, last] =
+                [1, *applied, terms.len() as u64].map(|index| at(id, index).expect("in the log"));
+            let survivor = Survivor {
+                id,
+                peer: (id.0 > 1).then(String::new),
+                record: MemberContext::default(),
+                log: LogExtent {
+                    start,
+                    applied,
+                    last,
+                },
+                term: last.term,
+                has_live_leader: false,
+                membership: Membership::default(),
+            };
+            (id, survivor)
+        };
+        let survivors = (1..).map(NodeId).zip(logs).map(survivor).collect();
+        let best = best_log(&survivors, |it, wanted| {
+            Ok(at(it.id, wanted.index.0) == Some(wanted))
+        });
+        best.expect("every survivor answers").0
+    }
+
+    #[test]
+    fn a_later_term_beats_a_longer_log_and_equal_logs_need_no_copy() {
+        assert_eq!(best_of(&[(&[1, 1, 1, 1], 1), (&[1, 2], 1)]), 2);
+        assert_eq!(best_of(&[(&[1, 1], 2), (&[1, 1, 1], 1)]), 2);
+        assert_eq!(best_of(&[(&[1, 1], 1), (&[1, 1], 2)]), 1);
+    }
+
+    /// The entry of term 2 was committed in term 4, by a leader that is lost.
+    #[test]
+    fn a_later_term_does_not_beat_a_committed_entry() {
+        assert_eq!(best_of(&[(&[1, 3], 1), (&[1, 2], 2)]), 2);
+        assert_eq!(best_of(&[(&[1, 3], 1), (&[1, 2], 2), (&[1, 2, 2], 1)]), 3);
+    }
 }

@@ -18,6 +18,7 @@ mod dialogues;
 mod encryption;
 mod evaluation;
 mod exhaust;
+mod forced_reconfig;
 mod garbage;
 mod harness;
 mod hostile;

@@ -28,12 +28,15 @@ use crate::mongo_wire::replica_set::changes::{
     ANSWER_TIMEOUT, WITNESS_MAJORITY, change_members, confirm, explain, increment_config_version,
     leading, refused, require_member, settled, under_way,
 };
+use crate::mongo_wire::replica_set::has_successor;
 use crate::mongo_wire::server::Server;
 use crate::request::Fields;
 use crate::security::{Needs, actions};
 
 /// Maximum number of members in one command.
 const NAMED_MAX: usize = 64;
+const NO_SUCCESSOR: &str =
+    "no member has taken over yet: one must be reachable and caught up with the leader";
 
 pub(super) static REMOVE: Command = Command {
     fields: Some(Fields {
@@ -214,6 +217,10 @@ fn run_transfer<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                     "there is no other voter with data to transfer leadership to; add one with `cstore member add`",
                 ));
             }
+            // The attempts would interrupt the writes that the witness keeps going.
+            None if status.membership.has_witness() && !has_successor(server) => {
+                return Err(under_way(NO_SUCCESSOR));
+            }
             None => {}
         }
         hand_over(server, to).await?;
@@ -389,9 +396,7 @@ async fn hand_over(server: &Server, to: Option<NodeId>) -> Result<(), Failure> {
             "member {} has not taken over yet: it must be reachable and caught up with the leader",
             to.0
         ))),
-        (Err(_), None) => Err(under_way(
-            "no member has taken over yet: one must be reachable and caught up with the leader",
-        )),
+        (Err(_), None) => Err(under_way(NO_SUCCESSOR)),
     }
 }
 

@@ -36,7 +36,9 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         if !server.database.view().is_primary() {
             return Err(database::ErrorKind::NotLeader.into());
         }
-        if step_down(server, TRANSFER_TIMEOUT).await {
+        // Like the periods, `force` is accepted with any type.
+        let force = invocation.request.boolean("force").unwrap_or(false);
+        if step_down(server, TRANSFER_TIMEOUT, force).await {
             return Ok(DocumentWriter::new().into());
         }
         Err(Failure::new(

@@ -74,7 +74,7 @@ async fn step_down(server: &Server, seconds: i64) -> Result<(), Failure> {
         return Ok(());
     }
     for _ in 0..seconds.max(1) {
-        if replica_set::step_down(server, TRANSFER_ATTEMPT).await {
+        if replica_set::step_down(server, TRANSFER_ATTEMPT, false).await {
             return Ok(());
         }
     }

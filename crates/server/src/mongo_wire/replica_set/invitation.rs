@@ -178,7 +178,8 @@ fn describe(server: &Server) -> Description {
     }
 }
 
-fn state(server: &Server) -> State {
+/// Whether this process can be invited.
+pub(in crate::mongo_wire) fn state(server: &Server) -> State {
     if !has_repl_set_option(server) {
         return State::Unavailable;
     }
@@ -188,8 +189,10 @@ fn state(server: &Server) -> State {
     if !server.database.topology().is_uninitiated() {
         return State::Initiated;
     }
-    // The catalog is incomplete until the WAL is replayed.
-    if server.database.node().read_index_alone().is_none() {
+    // The catalog is incomplete until the WAL is replayed. Later entries, such as the announcement
+    // of this member's record, must not make it busy again between a check and the invitation.
+    let status = server.database.status();
+    if !status.writable || !status.caught_up {
         return State::Busy;
     }
     let snapshot = server.database.local_snapshot();

@@ -20,7 +20,7 @@ pub(super) mod changes;
 pub(super) mod config;
 pub(super) mod discovery;
 pub(crate) mod forced;
-mod invitation;
+pub(super) mod invitation;
 pub(crate) mod maintenance;
 pub(super) mod parse;
 pub(crate) mod peer_requests;
@@ -31,12 +31,15 @@ use std::time::Duration;
 
 use database::read_point;
 use database::topology::Kind;
-use node::StartMode;
+use node::{RoleName, StartMode};
 
 use super::server::Server;
 use crate::command_entry::{Access, Entry};
 use crate::failure::{Code, Failure};
 use crate::request::Request;
+
+/// How often a leader that is stepping down looks for a successor.
+const SUCCESSOR_POLL_PERIOD: Duration = Duration::from_millis(20);
 
 /// Whether drivers see this server as a standalone.
 pub(super) fn is_standalone(server: &Server) -> bool {
@@ -49,11 +52,34 @@ fn has_repl_set_option(server: &Server) -> bool {
 }
 
 /// Transfers leadership. Returns false if this member is still the primary after `limit`.
-pub(super) async fn step_down(server: &Server, limit: Duration) -> bool {
+///
+/// A leader stops being the primary as soon as a transfer begins, and resumes if the transfer
+/// fails. A witness keeps it in office without any successor, so with one, only a completed
+/// transfer counts, unless `force` is set.
+pub(super) async fn step_down(server: &Server, limit: Duration, force: bool) -> bool {
+    if !force && server.database.status().membership.has_witness() {
+        let replaced = async {
+            while server.database.status().role == RoleName::Leader {
+                // A hopeless transfer would only interrupt the writes.
+                if has_successor(server) {
+                    server.database.node().transfer_leadership();
+                }
+                tokio::time::sleep(SUCCESSOR_POLL_PERIOD).await;
+            }
+        };
+        return tokio::time::timeout(limit, replaced).await.is_ok();
+    }
     let mut views = server.database.topology().subscribe();
     server.database.node().transfer_leadership();
     let stepped_down = views.wait_for(|view| !view.is_primary());
     tokio::time::timeout(limit, stepped_down).await.is_ok()
+}
+
+/// Whether another voter that can lead is connected.
+pub(super) fn has_successor(server: &Server) -> bool {
+    let membership = &server.database.status().membership;
+    let mut peers = server.database.node().peer_health().into_iter();
+    peers.any(|(id, peer)| peer.connected && membership.is_voter(id) && membership.priority(id) > 0)
 }
 
 /// Fails on a server that has no replica set configuration.

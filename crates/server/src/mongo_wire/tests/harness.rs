@@ -10,7 +10,7 @@ use bson::{Binary, Document, doc};
 use database::topology::Kind;
 use hmac::digest::KeyInit;
 use hmac::{Hmac, Mac};
-use node::{Addresses, MemoryBudget, Node, NodeConfig, Platform};
+use node::{Addresses, MemoryBudget, Node, NodeConfig, Platform, StartMode};
 use parking_lot::Mutex;
 use platform::{OsClock, OsDisk, OsEntropy};
 use sha2::{Digest, Sha256};
@@ -63,6 +63,12 @@ impl TestServer {
         Self::found_with(node::FEATURE_LEVEL, |_| {}).await
     }
 
+    /// Starts a member as `mongod --replSet` does.
+    pub(super) async fn start_uninitiated() -> Self {
+        let configure = |config: &mut NodeConfig| config.start_mode = StartMode::ReplicaSet;
+        Self::launch(configure, |_| {}, Kind::Uninitiated).await
+    }
+
     /// Starts three members that reach each other: the leader, a secondary and a witness.
     pub(super) async fn start_with_witness(change: fn(&mut Settings)) -> [Self; 3] {
         let mut members: Vec<TestServer> = Vec::new();
@@ -74,7 +80,7 @@ impl TestServer {
                 drop(port);
                 (config.peer_listen, config.advertise.peer) = (peer.clone(), peer.clone());
                 (config.join, config.witness) = (join.clone(), kind == Kind::Witness);
-                config.priority = u32::from(kind == Kind::Primary);
+                config.priority = u32::from(kind != Kind::Witness);
             };
             let member = Self::launch(configure, change, kind).await;
             crate::mongo_wire::replica_set::peer_requests::answer_members(&member.server);

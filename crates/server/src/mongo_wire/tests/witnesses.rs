@@ -151,6 +151,31 @@ async fn keeps_its_role_in_the_configuration(primary: &mut TestClient) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_primary_steps_down_only_for_a_data_member() {
+    let [first, second, witness] = TestServer::start_with_witness(|_| {}).await;
+    let step_down = doc! {"replSetStepDown": 60};
+    assert_eq!(
+        code(&mut first.connect().await, "admin", step_down.clone()).await,
+        0
+    );
+    assert_ne!(first.server.database.status().role, node::RoleName::Leader);
+    first.stop().await;
+    let mut views = second.server.database.topology().subscribe();
+    drop(views.wait_for(|view| view.is_primary()).await);
+
+    let mut primary = second.connect().await;
+    let shutdown = doc! {"shutdown": 1, "timeoutSecs": 1};
+    assert_eq!(code(&mut primary, "admin", shutdown).await, 262);
+    let transfer = doc! {"cstoreTransferLeadership": 1};
+    assert_ne!(code(&mut primary, "admin", transfer).await, 0);
+    assert_eq!(code(&mut primary, "admin", step_down).await, 262);
+    let insert = doc! {"insert": "c", "documents": [{}]};
+    assert_eq!(code(&mut primary, "test", insert).await, 0);
+    second.stop().await;
+    witness.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_users_a_witness_shows_only_its_status_to_local_clients() {
     let members = TestServer::start_with_witness(|settings| settings.auth = true).await;
     let mut witness = members[2].connect().await;

@@ -147,8 +147,8 @@ impl Context {
         })
     }
 
-    /// Fails, and suspends all tasks but this check, while the cluster is marked as replaced. An old
-    /// majority may reach the repository long before it reaches a survivor.
+    /// Fails, and suspends all tasks but this check, while the cluster is marked as replaced. An
+    /// old majority may reach the repository long before it reaches a survivor.
     pub fn check_not_replaced(&self) -> Result<(), Error> {
         let is_replaced = self.cluster.exists(REPLACED)?;
         self.progress.lock().is_replaced = is_replaced;

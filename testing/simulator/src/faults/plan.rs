@@ -230,6 +230,12 @@ impl Plan {
                 plan.faults.push(fault);
             }
         }
+        // A joint membership needs a learner to promote and a voter to remove at the same time.
+        if !plan.destroys_copies() && !plan.minority_stays_down && random.chance(2, 3) {
+            (plan.acts).extend([Act::Add, Act::Reconfigure, Act::Reconfigure]);
+            plan.act_pause /= 4;
+            plan.non_voters = plan.non_voters.max(1);
+        }
         plan
     }
 

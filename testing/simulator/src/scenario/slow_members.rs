@@ -135,7 +135,9 @@ impl MeasuredCluster<'_> {
                 median(&samples).ok_or("most writes fail")?;
             }
         } else if recoverable_since + self.recovery_max() < self.world.now {
-            let normal = 2 * healthy + LATENCY_SLACK;
+            // A slow data member that has just caught up makes the leader batch for its witnesses.
+            let has_witness = self.world.machines.iter().any(|it| it.is_witness);
+            let normal = 2 * healthy + LATENCY_SLACK * (1 + u64::from(has_witness));
             let is_slow = |it: &&Sample| it.latency.is_none_or(|latency| latency > normal);
             let recovered = samples
                 .iter()

@@ -360,7 +360,8 @@ impl ClusterDirectory {
 
     /// Makes the members of this cluster stop writing here. Does not recreate a deleted directory.
     pub fn mark_replaced(&self) -> Result<(), Error> {
-        if self.exists(KEY_CHECK)? && !self.exists(REPLACED)? {
+        // A store can deny the read of a missing key.
+        if self.exists(KEY_CHECK)? && !self.exists(REPLACED).unwrap_or(false) {
             self.create(REPLACED, b"")?;
         }
         Ok(())

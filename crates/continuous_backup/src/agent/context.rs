@@ -106,6 +106,7 @@ pub(crate) struct Progress {
     pub newest_backup: Option<BackupName>,
     /// Whether the repository says that another cluster has replaced this one.
     is_replaced: bool,
+    next_replacement_check: Duration,
     /// The current error of each task, indexed by [`Task`].
     errors: [Option<String>; 6],
 }
@@ -148,11 +149,20 @@ impl Context {
     }
 
     /// Fails, and suspends all tasks but this check, while the cluster is marked as replaced. An
-    /// old majority may reach the repository long before it reaches a survivor.
+    /// old majority may reach the repository long before it reaches a survivor. The store is asked
+    /// at most once in a WAL interval, so that the check does not slow down a backlog.
     pub fn check_not_replaced(&self) -> Result<(), Error> {
-        let is_replaced = self.cluster.exists(REPLACED)?;
-        self.progress.lock().is_replaced = is_replaced;
-        if is_replaced {
+        let now = self.member.now();
+        let is_due = now >= self.progress.lock().next_replacement_check;
+        if is_due && self.member.view().is_replaceable {
+            // A store can deny the read of a missing key, as S3 does under some list permissions.
+            // That must not stop the backups.
+            let found = self.cluster.examine(|| self.cluster.exists(REPLACED))?;
+            let mut progress = self.progress.lock();
+            progress.is_replaced = found.unwrap_or(progress.is_replaced);
+            progress.next_replacement_check = now + self.periods(1.0);
+        }
+        if self.progress.lock().is_replaced {
             let url = self.cluster.url(REPLACED);
             return Err(Error::Replaced { url });
         }

@@ -26,6 +26,8 @@ pub(crate) struct View {
     /// contains every committed entry.
     pub is_leader: bool,
     pub is_disk_full: bool,
+    /// Whether the cluster's feature level allows a forced reconfiguration.
+    pub is_replaceable: bool,
     /// The index before the first entry in the WAL.
     pub log_start: u64,
     pub applied: u64,
@@ -144,6 +146,7 @@ impl Member for NodeMember {
             is_ready: status.caught_up && is_member && !is_uninitiated,
             is_leader: status.role == RoleName::Leader && status.writable,
             is_disk_full: status.disk_full.is_some(),
+            is_replaceable: status.feature_level >= node::FEATURE_LEVEL_FORCED_RECONFIG,
             log_start: self.source.log_start(),
             applied: indices.applied,
             last: indices.last,

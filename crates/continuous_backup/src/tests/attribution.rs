@@ -247,10 +247,13 @@ fn a_follower_that_ships_first_after_a_snapshot_leaves_no_gap() {
             member.is_cut_off = *id != 3;
             member.log_start = if *id == 3 { snapshot } else { 0 };
         }
-        let earlier = world.keys("/predecessors/").len();
         world.restart(3);
         world.run(5, "write");
-        assert_eq!(world.keys("/predecessors/").len(), earlier + 1);
+        // A leader that starts just after the first backup records a predecessor for that too.
+        let after_backup = format!("-{}-", backups(&world)[0].index + 1);
+        let mut predecessors = world.keys("/predecessors/");
+        predecessors.retain(|key| !key.contains(&after_backup));
+        assert_eq!(predecessors.len(), 1, "{predecessors:?}");
         world.heal();
         settle(&world);
         assert_eq!(problems(&world), [""; 0]);

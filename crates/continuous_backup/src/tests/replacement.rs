@@ -48,3 +48,37 @@ fn a_successor_marks_an_existing_directory_and_a_restore_names_it() {
     let named = format!("{} (replaced by a forced", node::hex(&used));
     assert!(error.to_string().contains(&named), "{error}");
 }
+
+#[test]
+fn a_store_that_denies_missing_keys_gets_backups_and_the_mark() {
+    let world = World::new(1, 1_000);
+    world.state.lock().denies_missing_keys = true;
+    let old = world.repository().cluster([9; 16]);
+    old.check_key().expect("new");
+    world.reconfigure(1, |settings| settings.predecessor = Some(old.id));
+    world.run(20, "write");
+    let written = end(&world);
+    world.run(10, "write");
+    assert!(restored_index(&world, target(Until::End)).expect("restorable") >= written);
+    assert_eq!(world.keys(REPLACED).len(), 1);
+}
+
+#[test]
+fn a_member_checks_once_in_a_wal_interval_and_never_below_level_11() {
+    for is_replaceable in [false, true] {
+        let world = World::new(1, 1_000);
+        world.state.lock().is_replaceable = is_replaceable;
+        world.run(10, "write");
+        let checks = || {
+            let gets = &world.state.lock().gets;
+            gets.iter().filter(|it| it.1.ends_with(REPLACED)).count()
+        };
+        let (checked, segments) = (checks(), world.keys("/wal/").len());
+        assert_eq!(checked > 0, is_replaceable);
+        (0..500).for_each(|_| world.state.lock().append("write"));
+        world.run(4, "write");
+        assert!(world.keys("/wal/").len() >= segments + 20);
+        // Two WAL intervals have passed.
+        assert!(checks() <= checked + 2 * MEMBERS.count());
+    }
+}

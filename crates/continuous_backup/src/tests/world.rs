@@ -62,6 +62,10 @@ pub struct State {
     pub can_mark: bool,
     /// False below feature level 9.
     pub has_checksums: bool,
+    /// False below feature level 11.
+    pub is_replaceable: bool,
+    /// Whether a member that reads a missing key is denied access.
+    pub denies_missing_keys: bool,
 }
 
 #[derive(Default)]
@@ -166,6 +170,8 @@ impl World {
                 can_capture: true,
                 can_mark: true,
                 has_checksums: true,
+                is_replaceable: true,
+                denies_missing_keys: false,
             }),
             settings: AgentSettings {
                 interval: Duration::from_secs(interval_s),
@@ -368,6 +374,10 @@ impl Store for Port {
             let (action, url, cause) = ("read", self.url(key), "InvalidObjectState".to_owned());
             return Err(object_storage::Error::Failed { action, url, cause });
         }
+        if found.is_none() && self.1 != 0 && self.with(|it| it.denies_missing_keys) {
+            let (action, url, cause) = ("read", self.url(key), "AccessDenied".to_owned());
+            return Err(object_storage::Error::Failed { action, url, cause });
+        }
         found.ok_or_else(|| object_storage::Error::NotFound { url: self.url(key) })
     }
 
@@ -440,6 +450,7 @@ impl Member for Port {
                 is_ready: true,
                 is_leader: state.leader == self.1,
                 is_disk_full: own.is_disk_full,
+                is_replaceable: state.is_replaceable,
                 log_start: own.log_start,
                 applied: own.applied,
                 last: own.applied,

@@ -100,6 +100,20 @@ fn a_witness_needs_no_backup_but_room_for_an_hour() {
 }
 
 #[test]
+fn a_witness_needs_two_data_voters_that_can_lead() {
+    let without_priority = |count, has_witness| {
+        codes(count, |member, _| {
+            member.priority = Some(0);
+            member.witness = has_witness && member.id == 1;
+            member.witness_log = member.witness.then(WitnessLog::default);
+        })
+    };
+    assert_eq!(without_priority(1, true), "");
+    assert_eq!(without_priority(2, true), "single_data_voter");
+    assert_eq!(without_priority(2, false), "");
+}
+
+#[test]
 fn the_best_view_of_a_repository_counts() {
     let restorable = |count, age| codes(count, |it, _| backup(it).restorable_age_s = age);
     assert_eq!(restorable(2, None), "");

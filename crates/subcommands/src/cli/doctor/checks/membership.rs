@@ -61,10 +61,17 @@ pub(super) fn voters(survey: &Survey, findings: &mut Findings) {
         findings.add(Warning, "even_voters", None, &message, remedy);
     }
     let is_data_voter = |it: &&Member| it.status.voter && !it.status.witness;
-    if count > 1 && survey.members.iter().filter(is_data_voter).count() == 1 {
+    let data_voters: Vec<_> = survey.members.iter().filter(is_data_voter).collect();
+    let has_witness = data_voters.len() < count;
+    let can_lead = |it: &&&Member| it.status.priority != Some(0);
+    if has_witness && data_voters.len() == 1 {
         let message = "only one voter stores the data, so the loss of its disk loses the data";
         let remedy = "start another data member with --join";
         findings.add(Critical, "single_data_voter", None, message, remedy);
+    } else if has_witness && data_voters.iter().filter(can_lead).count() == 1 {
+        let message = "only one data voter has a priority above 0, so there is no failover";
+        let remedy = "restart another data member with a higher --priority, and without --hidden";
+        findings.add(Warning, "single_data_voter", None, message, remedy);
     }
     match &survey.layout_warnings {
         Ok(warnings) => {

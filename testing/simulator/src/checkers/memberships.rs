@@ -42,7 +42,11 @@ impl Checker for Memberships {
         if self.commits.get(&machine).copied() != at {
             self.commits
                 .insert(machine, (incarnation, replica.commit()));
-            self.compare(replica)?;
+            if view.machines[machine].is_witness {
+                self.compare_witness(replica)?;
+            } else {
+                self.compare(replica)?;
+            }
             self.note_committed(replica)?;
         }
         if replica.role() != RoleName::Leader {
@@ -101,6 +105,23 @@ impl Memberships {
                 first.members.keys()
             )),
         }
+    }
+
+    /// A restarted leader knows no membership from before its applied index, so the reset that it
+    /// sends can carry a later one than its position's. It must be committed all the same.
+    fn compare_witness(&self, witness: &Replica) -> CheckResult {
+        let (commit, membership) = (witness.commit(), witness.committed_membership());
+        let before = self.as_of.range(..commit).next_back();
+        let mut known = before.into_iter().chain(self.as_of.range(commit..));
+        if membership.members.is_empty() || known.any(|(_, it)| it == membership) {
+            return Ok(());
+        }
+        Err(format!(
+            "as of entry {commit}, witness {} has a membership that is outdated or was never committed: {:?} of {:?}",
+            witness.id(),
+            membership.voters,
+            membership.members.keys()
+        ))
     }
 
     fn note_committed(&mut self, replica: &Replica) -> CheckResult {

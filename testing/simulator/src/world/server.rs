@@ -176,6 +176,8 @@ async fn run(
             let command = Command::CreateCollection { namespace, options };
             match catalog::change(context, &command).await {
                 Err(error) if !leaves_default_options(&error) => Err(error),
+                // The server's dispatch rejects it before a new witness looks at its feature level.
+                Err(_) if context.database.node().is_witness() => Err(ErrorKind::NotLeader.into()),
                 _ => Ok(Answer::Created),
             }
         }

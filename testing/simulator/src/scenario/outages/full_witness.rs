@@ -14,7 +14,11 @@ use crate::world::{CheckResult, Death, Event};
 const REMEDY_WORDS: [&str; 3] = ["witness", "remove", "replace"];
 
 pub(super) fn run(cluster: &mut Cluster<'_>, outage: Outage, random: &mut Random) -> CheckResult {
-    let free_bytes = random.within(60_000..120_000);
+    let mut free_bytes = random.within(60_000..120_000);
+    if outage == Outage::FullWithoutReserve {
+        // A flush needs room beside the unflushed entries, which can take nine segments.
+        free_bytes += 100_000;
+    }
     cluster.world.limit_disk(WITNESS, free_bytes);
     let (leading, absent) = data_members(cluster)?;
     let absent_id = cluster.replica(absent).id();

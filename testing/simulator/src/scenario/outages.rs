@@ -40,7 +40,7 @@ const WAIT_FOR_RELEASE: Micros = 3 * SECOND;
 pub enum Outage {
     /// One data member is behind the leader's WAL when the leader is destroyed.
     FarBehind,
-    /// The witness is behind the leader's WAL, the other data member is down, and the leader restarts.
+    /// The witness is behind the WAL, the other data member is down, and the leader restarts.
     AbsentWitness,
     /// A bit flips in the log that the witness keeps for an absent data member.
     CorruptWitness,

@@ -165,3 +165,18 @@ async fn a_secondary_forwards_results_and_enters_maintenance() {
     a_secondary_forwards_its_results(&cluster, secondary).await;
     maintenance_stops_reads_and_elections(&cluster, leader, secondary).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_step_down_fails_if_no_member_takes_over() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let (absent, declining) = ((leader + 1) % 3, (leader + 2) % 3);
+    let maintenance = cluster.command(declining, doc! { "replSetMaintenance": true });
+    maintenance.await.expect("entered");
+    cluster.kill(absent);
+    // This acknowledgement tells the leader that the follower declines leadership.
+    let insert = doc! { "insert": "marks", "documents": [{}], "writeConcern": { "w": 2 } };
+    cluster.command(leader, insert).await.expect("inserts");
+    let stepped = cluster.command(leader, doc! { "replSetStepDown": 1 }).await;
+    assert_eq!(stepped.map_err(|error| code(&error)), Err(262));
+}

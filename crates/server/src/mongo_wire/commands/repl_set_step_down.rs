@@ -38,7 +38,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         // Like the periods, `force` is accepted with any type.
         let force = invocation.request.boolean("force").unwrap_or(false);
-        if step_down(server, TRANSFER_TIMEOUT, force).await {
+        if step_down(server, TRANSFER_TIMEOUT, !force).await {
             return Ok(DocumentWriter::new().into());
         }
         Err(Failure::new(

@@ -73,8 +73,10 @@ async fn step_down(server: &Server, seconds: i64) -> Result<(), Failure> {
     if server.database.status().membership.data_voters().len() == 1 {
         return Ok(());
     }
+    // Scripts stop all members in turn, which releases accept in a set without a witness.
+    let needs_successor = server.database.status().membership.has_witness();
     for _ in 0..seconds.max(1) {
-        if replica_set::step_down(server, TRANSFER_ATTEMPT, false).await {
+        if replica_set::step_down(server, TRANSFER_ATTEMPT, needs_successor).await {
             return Ok(());
         }
     }

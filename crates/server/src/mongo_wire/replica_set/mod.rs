@@ -54,10 +54,9 @@ fn has_repl_set_option(server: &Server) -> bool {
 /// Transfers leadership. Returns false if this member is still the primary after `limit`.
 ///
 /// A leader stops being the primary as soon as a transfer begins, and resumes if the transfer
-/// fails. A witness keeps it in office without any successor, so with one, only a completed
-/// transfer counts, unless `force` is set.
-pub(super) async fn step_down(server: &Server, limit: Duration, force: bool) -> bool {
-    if !force && server.database.status().membership.has_witness() {
+/// fails. With `needs_successor`, only a completed transfer counts.
+pub(super) async fn step_down(server: &Server, limit: Duration, needs_successor: bool) -> bool {
+    if needs_successor {
         let replaced = async {
             while server.database.status().role == RoleName::Leader {
                 // A hopeless transfer would only interrupt the writes.

@@ -78,6 +78,8 @@ def connections(random: Random) -> Case:
         ][form]
         (trial.directory / "config").write_text(f"uri: {server.uri(role, options)}\n")
         imported = trial.run("mongoimport", *arguments, "-c", "c", feed=b'{"_id": 1}')
+        # After an unmet write concern, a majority read on MongoDB would race with the replication of the import.
+        server.client[DATABASE].command("insert", "barrier", documents=[{}], writeConcern={"w": "majority"})
         exported = trial.run("mongoexport", *arguments, "-c", "c")
         return {"exit codes": (imported.returncode, exported.returncode), "output": exported.stdout}
 

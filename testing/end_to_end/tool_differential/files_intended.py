@@ -119,6 +119,15 @@ RULES = [
     ),
     _rule("an array may omit elements", "an array with an omitted element", (1, 0), _closes_array_gaps),
     Rule("an unmet write concern only warns", "reference/connection_strings.md", "warns once and continues", _outlasts_concern),
+    Rule(
+        "an export of a missing collection checks the query",
+        _MANUAL,
+        "An export checks it too",
+        lambda it: it.family == "exports"
+        and "missing" in it.case.traits
+        and _says(it, "not valid JSON")
+        and (it.expected["exit code"], it.actual["exit code"]) == (0, 1),
+    ),
     _rule(
         "an input without documents is no error",
         "An input without documents is not an error",

@@ -1,6 +1,6 @@
 //! `dbHash`: the MD5 of each collection's documents in `_id` order, as MongoDB computes it. The
-//! hash depends neither on insertion order nor on the storage layout. `cstoreHash` depends on both,
-//! and also covers the indexes.
+//! hash does not depend on the storage layout, and only that of a capped collection depends on
+//! insertion order. `cstoreHash` depends on both, and also covers the indexes.
 
 use std::time::Instant;
 
@@ -94,8 +94,8 @@ fn write_hashes(
 fn hash_documents(snapshot: &Snapshot, collection: &CollectionEntry) -> Result<String, Failure> {
     let mut find = FindRequest::new(collection.namespace.clone(), rawdoc! {});
     // A time series is hashed in scan order: it has no index on `_id`, and its `_id`s need not be
-    // unique.
-    if collection.time_series().is_none() {
+    // unique. MongoDB hashes a capped collection in that order too.
+    if collection.time_series().is_none() && collection.cap().is_none() {
         find.sort = Some(rawdoc! { "_id": 1 });
     }
     let mut digest = Md5::new();

@@ -98,6 +98,8 @@ OUTCOMES = [
     Rule(
         "The read concerns linearizable and snapshot, and afterClusterTime, work on a standalone, as in earlier releases.",
         lambda it: it.mongod_says("needs to be a replica set member to use read", "afterClusterTime readConcern without replication"),
+        # As in a replica set: the command does not support the level.
+        our_codes=(72,),
     ),
     Rule(
         "Change streams, their history and the cluster time exist on a standalone, as in earlier releases.",

@@ -61,7 +61,7 @@ async fn dumps_exports_and_renames_keep_insertion_order() {
     insert(&copy, "renamed", &[0], 0).await;
     assert_eq!(ids(&copy, "renamed").await, [small, vec![0]].concat());
 
-    // `dbHash` is independent of the order. The expected values are MongoDB's.
+    // `dbHash` depends on the order only in a capped collection. The values are MongoDB's.
     let documents = [
         doc! { "_id": 3, "a": 1 },
         doc! { "_id": 1 },
@@ -71,7 +71,7 @@ async fn dumps_exports_and_renames_keep_insertion_order() {
     hashed.create_collection("a").await.expect("created");
     hashed
         .collection("b")
-        .insert_many(documents)
+        .insert_many(documents.clone())
         .await
         .expect("inserted");
     let reply = hashed
@@ -80,6 +80,14 @@ async fn dumps_exports_and_renames_keep_insertion_order() {
         .expect("hashed");
     let total = reply.get_str("md5").ok();
     assert_eq!(total, Some("da1539408e520733fd63ce4005932a35"), "{reply}");
+    let capped = hashed.create_collection("c").capped(true).size(4096);
+    capped.await.expect("created");
+    let inserted = hashed.collection("c").insert_many(documents).await;
+    inserted.expect("inserted");
+    let reply = hashed.run_command(doc! { "dbHash": 1, "collections": ["c"] });
+    let reply = reply.await.expect("hashed");
+    let total = reply.get_str("md5").ok();
+    assert_eq!(total, Some("2877536b3cc825e124a1ad3b8139a338"), "{reply}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -380,6 +380,8 @@ fn leadership_moves_to_the_member_with_the_highest_priority() {
     assert_eq!(recorded, 5);
     write(&nodes, 1);
     for node in &nodes {
+        // The write needs only one follower, so the other may not know the new leader yet.
+        assert!(node.wait_until(PATIENCE, |status| status.leader == Some(preferred)));
         let (sender, receiver) = crossbeam_channel::bounded(1);
         let done = move |index| sender.send(index).expect("the test waits");
         node.read_index(Box::new(done));

@@ -47,6 +47,10 @@ impl ValueOrder {
     /// Appends an order-preserving key; equal values have equal keys.
     #[inline]
     pub fn encode(&self, value: RawBsonRef<'_>, key: &mut Vec<u8>) {
+        // A group calls this for each row, where the detour through `collate` costs a tenth.
+        if self.is_of_bytes() {
+            return key_encoding::encode(value, Direction::Ascending, key);
+        }
         key_encoding::encode(self.collate(value).as_ref(), Direction::Ascending, key);
     }
 

@@ -185,10 +185,10 @@ FIELDS = [
     ),
     Field(
         r"bulkWrite: cursor\.firstBatch",
-        "A bulkWrite with w: 0 reports its errors. mongod returns no results.",
+        "A bulkWrite with w: 0 reports its errors, and without errorsOnly all results. mongod returns none.",
         lambda it: it.generic.get("writeConcern", {}).get("w") == 0
         and it.theirs["cursor"]["firstBatch"] == []
-        and not any(result["ok"] for result in it.ours["cursor"]["firstBatch"]),
+        and not (it.command.get("errorsOnly") and any(result["ok"] for result in it.ours["cursor"]["firstBatch"])),
     ),
     Field(
         r"collStats: size",

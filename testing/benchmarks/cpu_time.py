@@ -73,7 +73,10 @@ CASES = [
 def measure(case: Case, programs: list[Path], port: int, work: Path) -> list[list[float]]:
     """For each round and program, the CPU seconds per operation of all members."""
     with tempfile.TemporaryDirectory(dir=work) as directory, ExitStack() as stack:
-        clusters = [Cluster(stack, program, port + 12 * n, Path(directory), is_distant=False) for n, program in enumerate(programs)]
+        # A member that was paused suspects a fault and probes its links, which would count as the workload's CPU time.
+        clusters = [
+            Cluster(stack, program, port + 12 * n, Path(directory), is_distant=False, pauses=False) for n, program in enumerate(programs)
+        ]
         rounds = []
         for turn in range(ROUNDS):
             order = -1 if turn % 2 else 1

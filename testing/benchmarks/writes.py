@@ -182,9 +182,10 @@ def cpu_seconds_once_idle(members: list[harness.Server]) -> list[float]:
 
 
 class Cluster:
-    """Three members on 12 ports: client, peer, admin and delayed peer."""
+    """Three members on 12 ports: client, peer, admin and delayed peer. With `pauses`, they run only during their turns."""
 
-    def __init__(self, stack: ExitStack, program: Path, port: int, directory: Path, is_distant: bool) -> None:
+    def __init__(self, stack: ExitStack, program: Path, port: int, directory: Path, is_distant: bool, pauses: bool = True) -> None:
+        self.pauses = pauses
         self.ports = range(port, port + 4 * MEMBERS, 4)
         self.members: list[harness.Server] = []
         advertised = 3 if is_distant else 1
@@ -205,8 +206,9 @@ class Cluster:
         self.signal(signal.SIGSTOP)
 
     def signal(self, number: int) -> None:
-        for member in self.members:
-            member.send(number)
+        if self.pauses:
+            for member in self.members:
+                member.send(number)
 
     def leader(self) -> int:
         """Waits until all members have applied a write, and returns the position of the leader."""

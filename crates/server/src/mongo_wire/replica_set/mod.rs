@@ -54,7 +54,7 @@ fn has_repl_set_option(server: &Server) -> bool {
 /// Transfers leadership. Returns false if this member is still the primary after `limit`.
 ///
 /// A leader stops being the primary as soon as a transfer begins, and resumes if the transfer
-/// fails. With `needs_successor`, only a completed transfer counts.
+/// fails. With `needs_successor`, only the end of its leadership counts.
 pub(super) async fn step_down(server: &Server, limit: Duration, needs_successor: bool) -> bool {
     if needs_successor {
         let replaced = async {

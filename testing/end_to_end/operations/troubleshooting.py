@@ -72,7 +72,7 @@ def crashes_and_maintenance(cluster: Cluster) -> None:
     leader.kill()
     cluster.client().shop.marks.insert_one({})
     report = cluster.finds("unreachable")
-    assert [it["member"] for it in report["not_checked"]] == [lost] and report["passed"] == ["voters"], report
+    assert [it["member"] for it in report["not_checked"]] == [lost] and report["passed"] == ["voters", "witnesses"], report
     follower.kill()
     cluster.finds("no_leader", "unreachable")
     survivor.kill()

@@ -120,12 +120,12 @@ RULES = [
     _rule("an array may omit elements", "an array with an omitted element", (1, 0), _closes_array_gaps),
     Rule("an unmet write concern only warns", "reference/connection_strings.md", "warns once and continues", _outlasts_concern),
     Rule(
-        "an export of a missing collection checks the query",
+        "an export of a missing collection runs its query",
         _MANUAL,
-        "An export checks it too",
+        "still needs a valid query and the privilege to read",
         lambda it: it.family == "exports"
         and "missing" in it.case.traits
-        and _says(it, "not valid JSON")
+        and _says(it, "not valid JSON", "not authorized")
         and (it.expected["exit code"], it.actual["exit code"]) == (0, 1),
     ),
     _rule(

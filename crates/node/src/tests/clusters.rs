@@ -381,7 +381,8 @@ fn leadership_moves_to_the_member_with_the_highest_priority() {
     write(&nodes, 1);
     for node in &nodes {
         // The write needs only one follower, so the other may not know the new leader yet.
-        assert!(node.wait_until(PATIENCE, |status| status.leader == Some(preferred)));
+        let follows = node.wait_until(PATIENCE, move |status| status.leader == Some(preferred));
+        assert!(follows, "{}", describe(node));
         let (sender, receiver) = crossbeam_channel::bounded(1);
         let done = move |index| sender.send(index).expect("the test waits");
         node.read_index(Box::new(done));

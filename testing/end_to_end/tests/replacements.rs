@@ -335,6 +335,18 @@ async fn privileges_are_checked_before_anything_is_dropped() {
         );
         shop.assert_whole(counts).await;
     }
+    // A user who may not restore the dump's accounts replaces no collection.
+    shop.run("dump --out full", b"", 0);
+    shop.add().await;
+    let in_admin = doc! { "role": "dbAdmin", "db": "admin" };
+    let roles = bson::bson!(["readWriteAnyDatabase", in_admin]);
+    shop.admin(doc! { "createUser": "writer", "pwd": "p", "roles": roles })
+        .await;
+    shop.uri = anonymous.replace("://", "://writer:p@");
+    let said = shop.run("restore --drop full", b"", 1);
+    assert!(said.contains("_mergeAuthzCollections"), "{said}");
+    shop.assert_whole(LIVE).await;
+
     let rename = |from: &str| doc! { "renameCollection": from, "to": "shop.other" };
     let sizes = doc! { "dbStats": 1, "cstoreRestore": true };
     for (role, command, is_allowed) in [

@@ -2,7 +2,7 @@
 
 use bson::raw::cstr;
 use bson::{RawDocumentBuf, rawdoc};
-use client::{Access, Client};
+use client::{Access, Client, ClientError};
 
 use super::plan::{NEW_ROLES, NEW_USERS, Target};
 use crate::TransferError;
@@ -34,6 +34,19 @@ pub(super) fn merge_restored_accounts(
         targets.any(|it| it.holds_accounts() && it.collection == collection)
     };
     merge(client, is_filled, database, replaces)
+}
+
+/// Fails if the user may not merge accounts. The temporary collections must not exist, so that the
+/// trial changes nothing.
+pub(super) fn check_privileges(
+    client: &mut Client,
+    is_filled: impl Fn(&str) -> bool,
+) -> Result<(), TransferError> {
+    match merge(client, is_filled, "", false) {
+        Err(error @ TransferError::Client(ClientError::Unauthorized { .. })) => Err(error),
+        // Any other error may be due to the trial itself.
+        _ => Ok(()),
+    }
 }
 
 /// Adds documents of `admin.system.users` and `admin.system.roles`. Existing accounts are kept.

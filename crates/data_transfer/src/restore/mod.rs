@@ -233,6 +233,13 @@ fn restore(
     if plan.targets.iter().any(Target::holds_accounts) {
         access::remove(&mut client)?;
         cleanup.0 = Some(&access);
+        // Accounts are merged last, when `--drop` has already replaced the collections.
+        if let Some(sizes) = sizes.as_ref().filter(|_| dump.drop) {
+            access::check_privileges(&mut client, |collection| {
+                let mut accounts = plan.targets.iter().filter(|it| it.holds_accounts());
+                accounts.any(|it| it.collection == collection && sizes[it.place].documents > 0)
+            })?;
+        }
     }
     let write = |collection: &str| batches::insert_command(collection, dump);
     let replacements = Replacements::new(Settings {

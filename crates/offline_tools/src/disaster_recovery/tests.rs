@@ -2,7 +2,9 @@ use node::{Node, NodeConfig};
 use platform::{OsDisk, OsEntropy};
 
 use super::*;
-use crate::tests::{PATIENCE, cluster, config, count, hash_at, namespace, propose, start, write};
+use crate::tests::{
+    PATIENCE, await_applied, cluster, config, count, hash_at, namespace, propose, start, write,
+};
 
 const FORCE: AcceptedLosses = AcceptedLosses {
     other_members: true,
@@ -188,7 +190,8 @@ fn the_report_names_the_repair_that_startup_performs() {
                     .map(|it| start(it.clone()).expect("starts"));
                 let mut nodes: Vec<Node> = others.collect();
                 nodes.push(start(config.clone()).expect("is readmitted"));
-                hash_at(&nodes[2], write(&nodes, 30));
+                // Its snapshot may be newer than the write, and then has no state at that index.
+                await_applied(&nodes[2], write(&nodes, 30));
                 assert_eq!(count(&nodes[2]), 31);
                 for node in nodes {
                     node.stop();

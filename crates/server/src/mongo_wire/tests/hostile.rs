@@ -76,7 +76,9 @@ async fn excessive_requests_get_a_result_or_an_error() {
     let update = doc! { "update": "c", "updates": [{ "q": { "_id": 1 }, "u": [{ "$set": { "x": text } }] }] };
     assert_eq!(code(&mut client, update).await, 13548);
     let range = doc! { "$range": [0, 100_000] };
-    let loops = doc! { "$map": { "input": range.clone(), "in": { "$size": { "$filter": { "input": range, "cond": false } } } } };
+    // The inner loop depends on the outer one, or it would be evaluated only once.
+    let inner = doc! { "$range": [0, { "$add": ["$$this", 100_000] }] };
+    let loops = doc! { "$map": { "input": range, "in": { "$size": { "$filter": { "input": inner, "cond": false } } } } };
     let update = doc! { "update": "c", "updates": [{ "q": { "_id": 1 }, "u": [{ "$set": { "x": loops } }] }], "maxTimeMS": 200 };
     // As in MongoDB, only the time limit ends a long loop.
     assert_eq!(code(&mut client, update).await, 50);

@@ -1,5 +1,5 @@
 //! Judges of a running cluster: Figure 3 of the Raft paper, what members promised each other,
-//! memberships, states, witnesses, and what is told of changes.
+//! memberships, states, witnesses, and change events.
 //!
 //! All are white-box: they look at the replicas and the messages after every step of a worker, and only at what that step
 //! changed. What clients saw is judged by the workloads (`crate::workload`).

@@ -58,8 +58,8 @@ pub(super) async fn seats<'a>(
     if seats.iter().all(|seat| seat.member() != Some(status.id)) {
         return Err(Failure::new(Code::NodeNotFound, NOT_LISTED));
     }
-    // mongod would store such a configuration and elect nobody. Here it would give up the absent
-    // members, which the client has not asked for.
+    // mongod would store such a configuration and elect no primary. Here it would give up the
+    // absent members, which the client has not asked for.
     let voters = seats.iter().filter(|seat| seat.config.votes);
     let is_absent =
         |seat: &&Seat<'_>| survivor(survey, seat).is_none() && seat.candidate().is_none();

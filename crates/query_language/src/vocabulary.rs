@@ -32,4 +32,35 @@ impl Vocabulary {
             Vocabulary::Accumulators => accumulators::accumulator_names(),
         }
     }
+
+    /// The names that an editor should offer: without those that are always rejected.
+    pub fn supported_names(self) -> Vec<&'static str> {
+        let mut names = self.names();
+        // `$accumulator` is in the registry of expressions too.
+        names.retain(|name| *name != "$where" && !expression::is_unsupported(name));
+        names
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Vocabulary;
+
+    fn omitted(vocabulary: Vocabulary) -> Vec<&'static str> {
+        let mut names = vocabulary.names();
+        names.retain(|name| !vocabulary.supported_names().contains(name));
+        names
+    }
+
+    #[test]
+    fn only_rejected_names_are_not_offered() {
+        assert_eq!(omitted(Vocabulary::FilterClauses), ["$where"]);
+        assert_eq!(omitted(Vocabulary::Accumulators), ["$accumulator"]);
+        let mut expressions = omitted(Vocabulary::ExpressionOperators);
+        expressions.retain(|name| !name.starts_with("$encStr"));
+        assert_eq!(expressions, ["$accumulator", "$function"]);
+        assert!(omitted(Vocabulary::FilterOperators).is_empty());
+        assert!(omitted(Vocabulary::UpdateModifiers).is_empty());
+        assert!(omitted(Vocabulary::Stages).is_empty());
+    }
 }

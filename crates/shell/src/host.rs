@@ -92,7 +92,10 @@ fn operators(role: &str) -> Vec<&'static str> {
         "expression" => &[Vocabulary::ExpressionOperators, Vocabulary::Accumulators],
         _ => &[],
     };
-    vocabularies.iter().flat_map(|it| it.names()).collect()
+    vocabularies
+        .iter()
+        .flat_map(|it| it.supported_names())
+        .collect()
 }
 
 fn add_process<'js>(host: &Object<'js>, interrupt: Interrupt) -> Result<()> {

@@ -39,11 +39,11 @@ pub(super) fn sample(request: &mut Request<'_>) -> Reply {
 /// The operators that the editors complete, by where they may stand.
 pub(super) fn operators(_: &mut Request<'_>) -> Reply {
     Ok(json!({
-        "filter": Vocabulary::FilterOperators.names(),
-        "clause": Vocabulary::FilterClauses.names(),
-        "stage": Vocabulary::Stages.names(),
-        "expression": Vocabulary::ExpressionOperators.names(),
-        "accumulator": Vocabulary::Accumulators.names(),
+        "filter": Vocabulary::FilterOperators.supported_names(),
+        "clause": Vocabulary::FilterClauses.supported_names(),
+        "stage": Vocabulary::Stages.supported_names(),
+        "expression": Vocabulary::ExpressionOperators.supported_names(),
+        "accumulator": Vocabulary::Accumulators.supported_names(),
     }))
 }
 

@@ -38,7 +38,7 @@ use document::DocumentError;
 use crate::context::Context;
 pub(crate) use budget::{bytes_of, check_depth};
 pub(crate) use operators::{
-    TimeUnit, is_operator, later_in_utc, operator_names, payload, positive_n,
+    TimeUnit, is_operator, is_unsupported, later_in_utc, operator_names, payload, positive_n,
 };
 pub(crate) use scope::Scope;
 pub use tree::Expression;

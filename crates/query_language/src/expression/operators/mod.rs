@@ -56,7 +56,7 @@ pub(crate) use array_parts::positive_n;
 pub(crate) use binary_text::payload;
 pub(crate) use date::arithmetic::{TimeUnit, later_in_utc};
 use registry::Entry;
-pub(crate) use registry::{is_operator, operator_names};
+pub(crate) use registry::{is_operator, is_unsupported, operator_names};
 
 /// See [`Uses::needs_constants`](crate::context::Uses::needs_constants).
 const NEEDING_CONSTANTS: [&str; 8] = [

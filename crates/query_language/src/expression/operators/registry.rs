@@ -244,6 +244,12 @@ pub(crate) fn operator_names() -> Vec<&'static str> {
         .collect()
 }
 
+/// Whether the operator `name` is recognized but unsupported.
+pub(crate) fn is_unsupported(name: &str) -> bool {
+    let mut rows = REGISTRY.iter().chain(RECENT);
+    rows.any(|(known, entry)| *known == name && matches!(entry, Refused(_)))
+}
+
 /// Looks up an operator, and returns its static name and its registry entry.
 pub(super) fn find(name: &str, has_recent_syntax: bool) -> Option<(&'static str, &'static Entry)> {
     let search = |rows: &'static [(&'static str, Entry)]| {

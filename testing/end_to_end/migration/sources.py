@@ -9,6 +9,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from urllib.parse import quote
@@ -170,6 +171,9 @@ class Sources:
             self.lost_snapshot(uri, source)
         self.dump_with_oplog(uri, source)
         self.rename_during_a_dump(uri, source)
+        self.out_during_a_dump(uri, source, loses_snapshot=False)
+        if has_snapshots:
+            self.out_during_a_dump(uri, source, loses_snapshot=True)
         with self.target() as target:
             with application.Writer(source):
                 running = self.migrate("--from", uri, "--uri", target.uri, "--quiet-period=0")
@@ -225,6 +229,42 @@ class Sources:
         assert b"in the renamed collection" in content if dump.returncode == 0 else b"was renamed to moved" in errors, errors
         source.shop.moved.drop()
         source.shop.small.drop()
+
+    def out_during_a_dump(self, uri: str, source: Client, loses_snapshot: bool) -> None:
+        """The scratch collection of a `$out` is renamed before it is read. One of its documents is older than the dump's oplog."""
+        shop, pause = source.shop, "hangWhileBuildingDocumentSourceOutBatch"
+        shop.report.insert_one({"_id": "old"})
+        source.admin.command("configureFailPoint", pause, mode="alwaysOn")
+        with ThreadPoolExecutor(1) as pool, ExitStack() as stack:
+            stack.callback(source.admin.command, "configureFailPoint", pause, mode="off")
+            out = pool.submit(shop.orders.aggregate, [{"$limit": 1}, {"$project": {"_id": "late"}}, {"$out": "report"}])
+            scratch = {"name": {"$regex": "^tmp.agg_out"}}
+            wait_for("the scratch collection", lambda: shop.list_collection_names(filter=scratch))
+            (name,) = shop.list_collection_names(filter=scratch)
+            shop.get_collection(name, write_concern=WriteConcern("majority")).insert_one({"_id": "early"})
+            command = [self.cstore, "dump", "--uri", uri, "--oplog", "--archive", "-j1"]
+            dump = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE))
+            assert dump.stdout and dump.stderr
+            content = dump.stdout.read(20_000)
+            source.admin.command("configureFailPoint", pause, mode="off")
+            out.result()
+            if loses_snapshot:
+                failure = {"failCommands": ["find"], "errorCode": 239, "namespace": f"shop.{name}"}
+                source.admin.command("configureFailPoint", "failCommand", mode={"times": 1}, data=failure)
+            content += dump.stdout.read()
+            errors = dump.stderr.read()
+        source.admin.command("configureFailPoint", "failCommand", mode="off")
+        shop.report.drop()
+        if loses_snapshot or self.version < (7, 0):
+            assert dump.returncode == 1 and b"was renamed to report" in errors, errors
+            return
+        assert dump.returncode == 0, errors
+        archive = self.path("archive")
+        archive.write_bytes(content)
+        with self.target() as target, target.client() as client:
+            self.run(0, "restore", "--uri", target.uri, "--from", archive, "--oplogReplay", "--bypassDocumentValidation")
+            # The state of the snapshot, or that at the end of the oplog.
+            assert sorted(client.shop.report.distinct("_id")) in (["old"], ["early", "late"])
 
     def without_change_streams(self, uri: str, source: Client) -> None:
         failure = {"failCommands": ["aggregate"], "errorCode": 115}

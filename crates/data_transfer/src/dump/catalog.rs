@@ -43,10 +43,18 @@ impl Collection {
         (&self.database, &self.name)
     }
 
-    /// The UUID, unless this is the scratch collection of a `$out`, which is meant to be renamed.
+    pub fn uuid(&self) -> Option<&str> {
+        self.metadata.as_ref()?.uuid.as_deref()
+    }
+
+    /// Whether this is the scratch collection of a `$out`, which is meant to be renamed.
+    pub fn is_scratch(&self) -> bool {
+        (self.metadata.as_ref()).is_some_and(|it| it.options.contains_key("temp"))
+    }
+
+    /// The UUID, unless this is a scratch collection.
     pub fn lasting_uuid(&self) -> Option<&str> {
-        let metadata = self.metadata.as_ref()?;
-        (metadata.uuid.as_deref()).filter(|_| !metadata.options.contains_key("temp"))
+        self.uuid().filter(|_| !self.is_scratch())
     }
 }
 

@@ -85,7 +85,7 @@ pub(super) fn still_has_name(
     member: &mut Member,
     collection: &Collection,
 ) -> Result<bool, TransferError> {
-    let ((database, name), Some(uuid)) = (collection.key(), collection.lasting_uuid()) else {
+    let ((database, name), Some(uuid)) = (collection.key(), collection.uuid()) else {
         return Ok(true);
     };
     if catalog::names_by_uuid(member, database, rawdoc! { "name": name })?.contains_key(uuid) {

@@ -41,6 +41,8 @@ pub(super) struct Reader<'a> {
     server: &'a Server,
     /// The snapshot, or the reason why there is none.
     snapshot: Result<Snapshot, String>,
+    /// Whether the dump may end with the source's oplog.
+    may_copy_oplog: bool,
     /// The namespaces that the source could not read from the snapshot, with its reasons.
     outside: Mutex<BTreeMap<String, String>>,
     /// The namespaces whose listed collections were dropped before they were read.
@@ -61,6 +63,12 @@ impl Server {
             is_foreign: about.get_str("cstoreVersion").is_err(),
             has_discarded_snapshot: AtomicBool::new(false),
         })
+    }
+
+    /// Before 7.0, MongoDB resolves even the name of a snapshot read in its current catalog.
+    fn keeps_old_names(&self) -> bool {
+        let major = self.version.split('.').next().unwrap_or_default();
+        major.parse().is_ok_and(|major: u32| major >= 7)
     }
 
     fn has_discarded_snapshot(&self) -> bool {
@@ -104,6 +112,7 @@ impl<'a> Reader<'a> {
         let reader = Reader {
             server,
             snapshot,
+            may_copy_oplog: args.oplog && server.is_foreign,
             outside: Mutex::default(),
             dropped: Mutex::default(),
         };
@@ -156,7 +165,16 @@ impl<'a> Reader<'a> {
         source: &Source,
     ) -> Result<Results, TransferError> {
         let results = self.open_by_name(member, source)?;
-        let is_ordinary = collection.lasting_uuid().is_some()
+        if collection.is_scratch() {
+            // A replay renames it over the target of its `$out`, so it needs all its documents.
+            let may_be_late =
+                results.time.is_none() || results.is_empty() && !self.server.keeps_old_names();
+            if self.may_copy_oplog && may_be_late {
+                listings::still_has_name(member, collection)?;
+            }
+            return Ok(results);
+        }
+        let is_ordinary = collection.uuid().is_some()
             && !source.collection.starts_with("system.")
             && !crate::SERVER_DATABASES.contains(&&*source.database);
         if !is_ordinary || results.time.is_some() && !results.is_empty() {

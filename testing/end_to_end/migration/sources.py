@@ -174,6 +174,7 @@ class Sources:
         self.out_during_a_dump(uri, source, loses_snapshot=False)
         if has_snapshots:
             self.out_during_a_dump(uri, source, loses_snapshot=True)
+            self.time_series_during_a_dump(uri, source)
         with self.target() as target:
             with application.Writer(source):
                 running = self.migrate("--from", uri, "--uri", target.uri, "--quiet-period=0")
@@ -265,6 +266,33 @@ class Sources:
             self.run(0, "restore", "--uri", target.uri, "--from", archive, "--oplogReplay", "--bypassDocumentValidation")
             # The state of the snapshot, or that at the end of the oplog.
             assert sorted(client.shop.report.distinct("_id")) in (["old"], ["early", "late"])
+
+    def time_series_during_a_dump(self, uri: str, source: Client) -> None:
+        """A dump that needs the oplog succeeds if the last write before it was a measurement, and fails if one is written during it."""
+        series = source.shop.create_collection("readings", timeseries={"timeField": "at"})
+        series = series.with_options(write_concern=WriteConcern("majority"))
+        command = [self.cstore, "dump", "--uri", uri, "--oplog", "--archive", "-j1"]
+        for writes_during in False, True:
+            series.insert_one({"at": datetime.datetime.now(datetime.UTC)})
+            failure = {"failCommands": ["find"], "errorCode": 239, "namespace": "shop.orders"}
+            source.admin.command("configureFailPoint", "failCommand", mode={"times": 1}, data=failure)
+            with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as dump:
+                assert dump.stdout and dump.stderr
+                content = dump.stdout.read(20_000)
+                if writes_during:
+                    series.insert_one({"at": datetime.datetime.now(datetime.UTC)})
+                content += dump.stdout.read()
+                errors = dump.stderr.read()
+            if writes_during:
+                assert dump.returncode == 1 and b"the time series shop.readings changed" in errors, errors
+                continue
+            assert dump.returncode == 0 and b"--oplogReplay" in errors, errors
+            archive = self.path("archive")
+            archive.write_bytes(content)
+            with self.target() as target, target.client() as client:
+                self.run(0, "restore", "--uri", target.uri, "--from", archive, "--oplogReplay", "--bypassDocumentValidation")
+                assert client.shop.readings.count_documents({}) == 1
+        series.drop()
 
     def without_change_streams(self, uri: str, source: Client) -> None:
         failure = {"failCommands": ["aggregate"], "errorCode": 115}

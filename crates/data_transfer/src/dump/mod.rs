@@ -13,6 +13,7 @@ mod listings;
 mod oplog;
 mod options;
 mod output;
+mod series_changes;
 mod snapshot;
 mod staging;
 
@@ -130,7 +131,7 @@ fn attempt(
         if let Some(need) = why_no_snapshot().or(exceptions.first().map(String::as_str)) {
             oplog_start(need)?
                 .not_after(reader.time())
-                .copy(member, |batch| output.documents(place, batch))?;
+                .copy(member, &collections, |batch| output.documents(place, batch))?;
             if !args.mongo_tool {
                 warn(&format!("{need}; restore the dump with --oplogReplay"));
             }

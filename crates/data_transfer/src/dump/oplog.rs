@@ -3,9 +3,10 @@
 
 use bson::{RawDocumentBuf, Timestamp, rawdoc};
 
-use super::catalog::is_rejection;
+use super::catalog::{Collection, is_rejection};
+use super::series_changes::SeriesChanges;
 use crate::TransferError;
-use crate::member::Member;
+use crate::member::{Member, documents};
 
 const DATABASE: &str = "local";
 const COLLECTION: &str = "oplog.rs";
@@ -54,11 +55,13 @@ impl Start {
         Start(snapshot.map_or(self.0, |time| time.min(self.0)))
     }
 
-    /// Passes the entries from this time until now to `take`.
+    /// Passes the entries from this time until now to `take`. Fails if they cannot be replayed on a
+    /// dump of `collections`.
     pub fn copy(
         self,
         member: &mut Member,
-        take: impl FnMut(&[u8]) -> Result<(), TransferError>,
+        collections: &[Collection],
+        mut take: impl FnMut(&[u8]) -> Result<(), TransferError>,
     ) -> Result<(), TransferError> {
         let end = member.with_retries(|it| edge(it, -1))?.unwrap_or(self.0);
         // Without `oplogReplay`, MongoDB before 4.4 would scan the whole oplog.
@@ -69,7 +72,24 @@ impl Start {
         };
         let open = |member: &mut Member| member.open(DATABASE, find.clone());
         let results = member.with_retries(open)?;
-        member.drain_reopening(results, open, take)?;
+        let mut changes = SeriesChanges::new(collections);
+        member.drain_reopening(results, open, |batch| {
+            let mut rest = batch;
+            for entry in documents(batch) {
+                let Some(series) = changes.unreplayable(entry) else {
+                    continue;
+                };
+                if entry.get_timestamp("ts").is_ok_and(|time| time > self.0) {
+                    return Err(TransferError::Failed(format!(
+                        "the time series {series} changed during the dump, which --oplog cannot \
+                         capture; stop its writers and TTL deletion, or use MongoDB's mongodump"
+                    )));
+                }
+                // The first entry was applied before the dump began.
+                rest = &rest[entry.as_bytes().len()..];
+            }
+            if rest.is_empty() { Ok(()) } else { take(rest) }
+        })?;
         match member.with_retries(|it| edge(it, 1))? {
             Some(oldest) if oldest <= self.0 => Ok(()),
             _ => Err(TransferError::Failed(

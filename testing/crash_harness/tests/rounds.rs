@@ -27,7 +27,11 @@ fn run_with(storage: Storage, end: End, keys: Option<KeyFile>) -> Tally {
     let log = tempfile::NamedTempFile::new().expect("a temporary directory");
     let setup = Setup::new(&program(), log.path().to_owned());
     let mut runs = Rounds::new(seed(), storage, end, setup, keys);
-    for _ in 0..rounds() {
+    // On a busy machine, few writes are acknowledged in a round, so more rounds are needed.
+    let is_enough = |it: &Tally| it.rounds >= rounds() && it.acknowledged > rounds();
+    while !is_enough(runs.tally()) {
+        let tally = runs.tally();
+        assert!(tally.rounds < 10 * rounds(), "too few writes: {tally:?}");
         if let Err(finding) = runs.run() {
             panic!("{finding}");
         }
@@ -56,9 +60,7 @@ fn forgetful() -> Option<Storage> {
 }
 
 fn check(tally: &Tally) {
-    assert_eq!(tally.rounds, rounds());
     assert!(tally.comparisons > tally.rounds / 4, "{tally:?}");
-    assert!(tally.acknowledged > tally.rounds, "{tally:?}");
     assert!(tally.points.len() > 5, "{tally:?}");
 }
 
@@ -106,6 +108,5 @@ fn a_server_killed_at_random_on_a_real_disk_loses_nothing() {
     let parent = parent.parent().expect("the program is in a directory");
     let storage = Storage::real(parent).expect("a writable target directory");
     let tally = run(storage, End::Kill);
-    assert_eq!(tally.rounds, rounds());
-    assert!(tally.acknowledged > tally.rounds, "{tally:?}");
+    assert!(tally.comparisons > tally.rounds / 4, "{tally:?}");
 }

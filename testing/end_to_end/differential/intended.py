@@ -1,6 +1,7 @@
 """The only list of intended differences from MongoDB, and the known bugs that the generators reach. Each rule is
 matched against the shrunk case."""
 
+import itertools
 import math
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -137,16 +138,32 @@ def _has_broken_text(result: Any) -> bool:
     return any(c == "\ufffd" or "\udc80" <= c <= "\udcff" for it in texts for c in it)
 
 
-def _keeps_rounding_error(difference: Difference) -> bool:
-    """Whether each difference is within the rounding error of the largest input, in a result that is too small to include it."""
+def _rounding_errors(difference: Difference) -> tuple[list[float], list[float]]:
+    """The numbers in the documents, and our differing results if each is within the rounding error of the largest of those numbers."""
     inputs = [it for it in walk(difference.case.documents) if isinstance(it, int | float) and math.isfinite(it)]
     expected, actual = ([it for it in walk(side) if not isinstance(it, dict | list)] for side in (difference.expected, difference.actual))
     if not inputs or len(expected) != len(actual):
-        return False
-    largest = max(map(abs, inputs))
-    error, bound = math.ulp(largest) * len(inputs), largest / len(inputs) / 2
+        return inputs, []
+    error = math.ulp(max(map(abs, inputs))) * len(inputs)
     pairs = [(theirs, ours) for theirs, ours in zip(expected, actual, strict=True) if render(theirs) != render(ours)]
-    return bool(pairs) and all(type(a) is type(b) is float and 0 < abs(a - b) <= error and abs(b) < bound for a, b in pairs)
+    is_close = all(type(a) is type(b) is float and 0 < abs(a - b) <= error for a, b in pairs)
+    return inputs, [ours for _, ours in pairs if is_close]
+
+
+def _keeps_rounding_error(difference: Difference) -> bool:
+    """Whether each difference is within the rounding error of the largest input, in a result that is too small to include it."""
+    inputs, results = _rounding_errors(difference)
+    return bool(results) and all(abs(it) < max(map(abs, inputs)) / len(inputs) / 2 for it in results)
+
+
+def _is_correctly_rounded(difference: Difference) -> bool:
+    """Whether each result that differs in its last digits is the correctly rounded sum of some inputs, or their mean."""
+    inputs, results = _rounding_errors(difference)
+    # The subsets of a shrunk case are few.
+    if not results or len(inputs) > 12:
+        return False
+    subsets = (it for count in range(1, len(inputs) + 1) for it in itertools.combinations(inputs, count))
+    return set(results) <= {math.fsum(it) / divisor for it in subsets for divisor in (1, len(it))}
 
 
 def _has_several_predicates(difference: Difference) -> bool:
@@ -356,6 +373,10 @@ RULES = [
     Rule(
         "The sum of a sliding window depends only on the values in it. MongoDB keeps the rounding error of removed values.",
         lambda it: _uses(it, "window") and _uses(it, "$sum", "$avg", "$integral") and _keeps_rounding_error(it),
+    ),
+    Rule(
+        "The sum of a sliding window is correctly rounded, as in $group of MongoDB 8.0. MongoDB's can be off in its last digits.",
+        lambda it: _uses(it, "window") and _uses(it, "$sum", "$avg") and _is_correctly_rounded(it),
     ),
     Rule(
         "An upsert writes the equalities of its filter in their order. MongoDB uses the order of a hash table.",

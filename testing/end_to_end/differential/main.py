@@ -8,7 +8,7 @@ import signal
 import sys
 import tempfile
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import replace
@@ -159,12 +159,15 @@ def main() -> int:
             for family in families:
                 for case in family.generate(Random(f"{family.name} {seed}")):
                     runs[oracles.get(family.name, "8.0")].check(seed, family, replace(case, is_clustered=seed % _CLUSTERED_PERIOD == 1))
-    passed = are_checks_good
-    for version, run in runs.items():
+    # The floor applies to the same families with and without --standalone, however many servers of a version answer them.
+    totals: defaultdict[str, Counter[str]] = defaultdict(Counter)
+    for oracle, run in runs.items():
         if total := run.report.total():
-            print(f"\nCompared with MongoDB {version}:")
+            print(f"\nCompared with MongoDB {oracle}:")
             run.report.print_summary()
-            passed &= total[Kind.WRONG_RESULT.value] == 0 and report.agreement(total) >= arguments.floor
+            totals[oracle.split()[0]] += total
+    are_results_good = (it[Kind.WRONG_RESULT.value] == 0 and report.agreement(it) >= arguments.floor for it in totals.values())
+    passed = are_checks_good and all(are_results_good)
     print("passed" if passed else f"FAILED: requires no wrong result, plan or reply, and {arguments.floor}% agreement")
     return 0 if passed else 1
 

@@ -135,6 +135,12 @@ RULES = [
         lambda it: "empty" in it.case.traits and _says(it, "0 documents imported"),
     ),
     _rule("the last line of TSV is imported", "a last TSV line without a line ending", (0, 0), _keeps_last_line),
+    _rule(
+        "the last line of TSV is read, even if it is the header",
+        "a last TSV line without a line ending",
+        (1, 0),
+        lambda it: "--headerline" in it.case.traits and _keeps_last_line(it) and not _stored(it.actual),
+    ),
     _rule("--legacy keeps empty objects", "with `--legacy`, an empty object", (0, 0), _keeps_empty_objects),
     _rule(
         "duplicate fields are rejected",

@@ -169,10 +169,16 @@ def full_disk(cluster: Cluster) -> None:
         leave_free(Path(), 100)
         cluster.sh("fallocate --length 60M filler")
         cluster.finds("disk_filling")
-        leave_free(Path(), 4)
-        cluster.finds("disk_full", flags="--skip backup")
         shop, insert = cluster.client().shop, {"insert": "large", "documents": [{"data": os.urandom(_MIB)}]}
-        eventually("error 14031", lambda: "14031" in str(shop.command(insert, check=False)))
+
+        def stays_full() -> bool:
+            """A member that is nearly full gives up old files, which can free enough space. That space is taken again."""
+            leave_free(Path(), 4)
+            codes = {it["code"] for it in cluster.doctor("--skip backup")["problems"]}
+            return codes == {"disk_full"} and "14031" in str(shop.command(insert, check=False))
+
+        eventually("error 14031", stays_full)
+        cluster.finds("disk_full", flags="--skip backup")
         leave_free(Path(), 4096)
         cluster.is_healthy()
 

@@ -174,6 +174,7 @@ class Sources:
         self.out_during_a_dump(uri, source, loses_snapshot=False)
         if has_snapshots:
             self.out_during_a_dump(uri, source, loses_snapshot=True)
+            self.out_during_a_dump(uri, source, loses_snapshot=False, reads_target_first=True)
             self.time_series_during_a_dump(uri, source)
         with self.target() as target:
             with application.Writer(source):
@@ -231,10 +232,12 @@ class Sources:
         source.shop.moved.drop()
         source.shop.small.drop()
 
-    def out_during_a_dump(self, uri: str, source: Client, loses_snapshot: bool) -> None:
+    def out_during_a_dump(self, uri: str, source: Client, loses_snapshot: bool, reads_target_first: bool = False) -> None:
         """The scratch collection of a `$out` is renamed before it is read. One of its documents is older than the dump's oplog."""
         shop, pause = source.shop, "hangWhileBuildingDocumentSourceOutBatch"
-        shop.report.insert_one({"_id": "old"})
+        # The largest collection is read first.
+        size = 2 * shop.command("dbStats")["dataSize"] if reads_target_first else 0
+        shop.report.insert_one({"_id": "old", "padding": "x" * int(size)})
         source.admin.command("configureFailPoint", pause, mode="alwaysOn")
         with ThreadPoolExecutor(1) as pool, ExitStack() as stack:
             stack.callback(source.admin.command, "configureFailPoint", pause, mode="off")
@@ -256,7 +259,7 @@ class Sources:
             errors = dump.stderr.read()
         source.admin.command("configureFailPoint", "failCommand", mode="off")
         shop.report.drop()
-        if loses_snapshot or self.version < (7, 0):
+        if loses_snapshot or (self.version < (7, 0) and not reads_target_first):
             assert dump.returncode == 1 and b"was renamed to report" in errors, errors
             return
         assert dump.returncode == 0, errors

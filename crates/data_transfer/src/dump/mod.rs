@@ -129,6 +129,7 @@ fn attempt(
     if args.oplog && !matches!(output, Output::Standard) {
         let place = output.begin_oplog()?;
         if let Some(need) = why_no_snapshot().or(exceptions.first().map(String::as_str)) {
+            reader.check_replayable()?;
             oplog_start(need)?
                 .not_after(reader.time())
                 .copy(member, &collections, |batch| output.documents(place, batch))?;

@@ -47,6 +47,8 @@ pub(super) struct Reader<'a> {
     outside: Mutex<BTreeMap<String, String>>,
     /// The namespaces whose listed collections were dropped before they were read.
     dropped: Mutex<BTreeSet<String>>,
+    /// What happened to a scratch collection that may lack documents which a replay would need.
+    missed_scratch: Mutex<Option<String>>,
 }
 
 struct Snapshot {
@@ -115,6 +117,7 @@ impl<'a> Reader<'a> {
             may_copy_oplog: args.oplog && server.is_foreign,
             outside: Mutex::default(),
             dropped: Mutex::default(),
+            missed_scratch: Mutex::default(),
         };
         Ok((collections, reader))
     }
@@ -146,6 +149,12 @@ impl<'a> Reader<'a> {
         self.dropped.lock().iter().map(describe).collect()
     }
 
+    /// Fails if an oplog could not be replayed on the documents that were read.
+    pub fn check_replayable(&self) -> Result<(), TransferError> {
+        let cause = self.missed_scratch.lock().clone();
+        cause.map_or(Ok(()), |cause| Err(TransferError::Interrupted(cause)))
+    }
+
     /// Makes another member keep the snapshot for the remaining collections.
     pub fn pin(&self, member: &mut Member) -> Result<(), TransferError> {
         match &self.snapshot {
@@ -170,7 +179,13 @@ impl<'a> Reader<'a> {
             let may_be_late =
                 results.time.is_none() || results.is_empty() && !self.server.keeps_old_names();
             if self.may_copy_oplog && may_be_late {
-                listings::still_has_name(member, collection)?;
+                match listings::still_has_name(member, collection) {
+                    // A dump that stays within its snapshot needs no replay.
+                    Err(TransferError::Interrupted(cause)) if results.time.is_some() => {
+                        *self.missed_scratch.lock() = Some(cause);
+                    }
+                    checked => drop(checked?),
+                }
             }
             return Ok(results);
         }

@@ -57,14 +57,26 @@ fn insert(collection: &str, id: i32) -> Document {
     doc! { "op": "i", "ns": format!("d.{collection}"), "o": { "_id": id } }
 }
 
-/// Assigns an entry to the collection whose UUID repeats `byte`.
-fn of(byte: u8, mut entry: Document) -> Document {
-    let uuid = Binary {
+fn uuid(byte: u8) -> Binary {
+    Binary {
         subtype: BinarySubtype::Uuid,
         bytes: vec![byte; 16],
-    };
-    entry.insert("ui", uuid);
+    }
+}
+
+/// Assigns an entry to the collection whose UUID repeats `byte`.
+fn of(byte: u8, mut entry: Document) -> Document {
+    entry.insert("ui", uuid(byte));
     entry
+}
+
+fn create(byte: u8, name: &str) -> Document {
+    of(byte, command(doc! { "create": name }))
+}
+
+fn rename(byte: u8, from: &str, to: &str) -> Document {
+    let object = doc! { "renameCollection": format!("d.{from}"), "to": format!("d.{to}") };
+    of(byte, command(object))
 }
 
 fn metadata(byte: u8) -> String {
@@ -121,11 +133,6 @@ async fn a_rename_that_the_dump_already_has_loses_nothing() {
 async fn a_collection_that_was_read_after_its_rename_is_reported() {
     let cluster = Cluster::start(1).await;
     let database = cluster.client().await.database("d");
-    let rename = |byte, from: &str, to: &str| {
-        let object = doc! { "renameCollection": format!("d.{from}"), "to": format!("d.{to}") };
-        of(byte, command(object))
-    };
-    let create = |byte, name: &str| of(byte, command(doc! { "create": name }));
     let new = |name, id| of(2, insert(name, id));
     let drop = |name: &str| command(doc! { "drop": name });
     let away = rename(1, "log", "arch");
@@ -179,6 +186,82 @@ async fn a_collection_that_was_read_after_its_rename_is_reported() {
         if report != lost {
             assert_eq!(ids(&database, "arch").await, archived, "case {number}");
         }
+        database.drop().await.expect("dropped");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_collection_that_returned_to_its_name_before_the_listing_is_kept() {
+    let cluster = Cluster::start(1).await;
+    let database = cluster.client().await.database("d");
+    let (away, back) = (|| rename(1, "y", "x"), || rename(1, "x", "y"));
+    let detour = || rename(1, "x", "z");
+    let home = || rename(1, "z", "y");
+    let (x, arrival) = (|| create(2, "x"), || rename(2, "w", "x"));
+    for entries in [
+        vec![away(), back(), x()],
+        vec![away(), insert("x", 1), back(), x()],
+        vec![away(), back(), away(), back(), x()],
+        vec![away(), back(), arrival()],
+        vec![create(1, "y"), away(), back(), x()],
+        vec![away(), detour(), home(), x()],
+        vec![away(), detour(), x(), home()],
+        vec![away(), detour(), arrival(), home()],
+        vec![away(), back(), x(), rename(1, "y", "z"), home()],
+        vec![
+            away(),
+            detour(),
+            arrival(),
+            rename(2, "x", "w"),
+            home(),
+            arrival(),
+        ],
+    ] {
+        let entries = [entries, vec![insert("x", 3), insert("y", 4)]].concat();
+        let dump = Dump::new()
+            .collection("y", &metadata(1), &numbered(&[1]))
+            .collection("x", &metadata(2), &numbered(&[2]))
+            .file("oplog.bson", &entries);
+        dump.restore(&cluster, &[REPLAY], 0).await;
+        assert_eq!(ids(&database, "x").await, [2, 3], "{entries:?}");
+        assert_eq!(ids(&database, "y").await, [1, 4], "{entries:?}");
+        let names = database.list_collection_names().await.expect("listed");
+        assert_eq!(names.len(), 2, "{entries:?}");
+        database.drop().await.expect("dropped");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replacement_that_the_dump_lacks_is_reported() {
+    let cluster = Cluster::start(1).await;
+    let database = cluster.client().await.database("d");
+    let replace = |byte, name: &str| {
+        let to = format!("d.{name}");
+        let object = doc! { "renameCollection": "d.x", "to": to, "dropTarget": uuid(byte) };
+        of(9, command(object))
+    };
+    let drop = |name: &str| command(doc! { "drop": name });
+    let (old, result, unknown) = (metadata(1), metadata(9), "{}".to_owned());
+    // The metadata of the dumped `y`, the oplog, and whether a collection is missing.
+    for (y, entries, is_missing) in [
+        (&old, vec![replace(1, "y")], true),
+        (&old, vec![replace(1, "y"), insert("y", 2)], true),
+        (&old, vec![replace(1, "y"), rename(9, "y", "z")], true),
+        (&old, vec![rename(1, "y", "z"), replace(1, "z")], true),
+        (&old, vec![create(2, "z"), replace(2, "z")], true),
+        (&old, vec![replace(1, "y"), drop("y")], false),
+        (&result, vec![replace(1, "y")], false),
+        (&result, vec![create(1, "y"), replace(1, "y")], false),
+        (&unknown, vec![replace(1, "y")], false),
+        (&unknown, vec![create(1, "y"), replace(1, "y")], false),
+    ] {
+        let dump = Dump::new()
+            .collection("y", y, &numbered(&[1]))
+            .file("oplog.bson", &entries);
+        let code = i32::from(is_missing);
+        let messages = dump.restore(&cluster, &[REPLAY], code).await;
+        let is_reported = messages.contains("renames from d.x");
+        assert_eq!(is_reported, is_missing, "{entries:?}: {messages}");
         database.drop().await.expect("dropped");
     }
 }

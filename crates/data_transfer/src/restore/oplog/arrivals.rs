@@ -11,47 +11,103 @@ use bson::RawDocument;
 
 use super::text;
 
-/// The UUID of each dumped collection whose `create` or `renameCollection` is still to come.
-#[derive(Default)]
-pub(super) struct Arrivals {
-    awaited: BTreeMap<String, String>,
+/// Where the oplog has a dumped collection, as far as it has been scanned.
+enum Place {
+    Unknown,
+    AtDumpedName,
+    /// Under another name, since the entry with this number.
+    AwaySince(u64),
 }
 
-impl Arrivals {
-    /// Examines the next entry before the replay. `dumped` has the UUID of each dumped collection
-    /// that no entry has created or renamed so far.
-    pub fn scan(&mut self, entry: &RawDocument, dumped: &mut BTreeMap<String, String>) {
+/// What the oplog says about the time at which the dump listed one database.
+#[derive(Default)]
+struct Listing {
+    /// The number of the last entry that is known to precede it.
+    follows: u64,
+    /// The later entries that returned collections to their names. The listing may precede them.
+    returns: Vec<(String, u64)>,
+}
+
+/// Examines the entries before the replay. They are numbered from 1.
+pub(super) struct Scan {
+    dumped: BTreeMap<String, (String, Place)>,
+    listings: BTreeMap<String, Listing>,
+    arrivals: Arrivals,
+    scanned: u64,
+}
+
+impl Scan {
+    /// `uuids` has the UUID of each dumped collection.
+    pub fn new(uuids: BTreeMap<String, String>) -> Scan {
+        let unplaced = |(name, uuid)| (name, (uuid, Place::Unknown));
+        Scan {
+            dumped: uuids.into_iter().map(unplaced).collect(),
+            listings: BTreeMap::new(),
+            arrivals: Arrivals::default(),
+            scanned: 0,
+        }
+    }
+
+    pub fn examine(&mut self, entry: &RawDocument) {
+        self.scanned += 1;
+        let number = self.scanned;
         let Some((name, uuid)) = named_by(entry) else {
             return;
         };
-        // If it leaves its name and returns, the dump may have read it before that.
-        if let Some(from) = renamed_from(entry)
-            && dumped.get(from) == Some(&uuid)
-        {
-            dumped.remove(from);
+        if let Some(place) = renamed_from(entry).and_then(|from| self.place(from, &uuid)) {
+            *place = Place::AwaySince(number);
         }
-        if dumped.get(&name) == Some(&uuid) {
-            self.awaited.extend(dumped.remove_entry(&name));
+        let Some(place) = self.place(&name, &uuid) else {
+            return;
+        };
+        let earlier = std::mem::replace(place, Place::AtDumpedName);
+        let database = name.split('.').next().unwrap_or_default();
+        let listing = self.listings.entry(database.to_owned()).or_default();
+        match earlier {
+            Place::AtDumpedName => {}
+            Place::AwaySince(left) if listing.follows < left => {
+                listing.returns.push((name, number));
+            }
+            // A database is listed at one time, so that follows the earlier returns too.
+            Place::Unknown | Place::AwaySince(_) => {
+                listing.follows = number;
+                self.arrivals.entries.extend(listing.returns.drain(..));
+                self.arrivals.entries.insert(name, number);
+            }
         }
     }
 
+    pub fn finish(self) -> Arrivals {
+        self.arrivals
+    }
+
+    fn place(&mut self, name: &str, uuid: &str) -> Option<&mut Place> {
+        let (dumped, place) = self.dumped.get_mut(name)?;
+        (dumped == uuid).then_some(place)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Arrivals {
+    /// For each name, the number of the entry that gave it to the dumped collection.
+    entries: BTreeMap<String, u64>,
+    replayed: u64,
+}
+
+impl Arrivals {
     /// Whether the replay has not yet reached the dumped collection of this name.
     pub fn awaits(&self, name: &str) -> bool {
-        self.awaited.contains_key(name)
+        self.entries.get(name).is_some_and(|it| *it > self.replayed)
     }
 
     /// Notes that an entry has been replayed.
-    pub fn pass(&mut self, entry: &RawDocument) {
-        if let Some((name, uuid)) = named_by(entry)
-            && self.awaited.get(&name) == Some(&uuid)
-        {
-            self.awaited.remove(&name);
-        }
+    pub fn pass(&mut self) {
+        self.replayed += 1;
     }
 
     /// The dumped collections are dropped too, so the oplog has to create them again.
     pub fn drop_database(&mut self, database: &str) {
-        self.awaited
+        self.entries
             .retain(|name, _| name.split('.').next() != Some(database));
     }
 }

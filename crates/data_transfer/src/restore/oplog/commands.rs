@@ -31,11 +31,12 @@ const OWN_COLLATION_VERSIONS: &str = "icu4x-";
 
 impl Replay<'_> {
     /// Applies a command to the accounts, time series and deferred indexes, and runs the part that
-    /// is left for the server.
+    /// is left for the server. `uuid` identifies its collection on the source.
     pub(super) fn command(
         &mut self,
         database: &str,
         object: &RawDocument,
+        uuid: Option<String>,
     ) -> Result<(), TransferError> {
         let mut command = Document::try_from(object).map_err(|_| malformed(object))?;
         remove_foreign_versions(&mut command);
@@ -86,6 +87,10 @@ impl Replay<'_> {
                 .retain(|it| it.split('.').next() != Some(database));
         } else if verb == "create" && command.contains_key("timeseries") {
             self.empty_series.insert(namespace);
+        } else if verb == "create" && uuid.is_some() {
+            if !self.exists(&Namespace::new(database, target))? {
+                self.restored_uuids.extend(uuid);
+            }
         } else if verb == "drop" {
             self.empty_series.remove(&namespace);
         }
@@ -142,7 +147,7 @@ impl Replay<'_> {
             .ok_or_else(|| malformed(index))?;
         let index = Document::try_from(index).map_err(|_| malformed(index))?;
         let command = doc! { "createIndexes": collection, "indexes": [index] };
-        self.command(database, &raw(&command)?)
+        self.command(database, &raw(&command)?, None)
     }
 
     fn rename(&mut self, object: &RawDocument) -> Result<(), TransferError> {
@@ -160,11 +165,11 @@ impl Replay<'_> {
             // The dump has the result, or a later collection, so only the old name has to go.
             (false, true) => {
                 let drop = rawdoc! { "drop": &*from.collection };
-                return self.command(&from.database, &drop);
+                return self.command(&from.database, &drop, None);
             }
             // The collection is not in the dump. That does not matter if the oplog goes on to drop it.
             (true, false) => {
-                self.note_missing(to);
+                self.note_missing_source(&from, to);
                 return Ok(());
             }
             (true, true) => return Ok(()),
@@ -182,6 +187,12 @@ impl Replay<'_> {
             self.warn(format!(
                 "skipped renaming {from} to {to}: the dump lacks it"
             ));
+            // Otherwise the server's collection of that name may be the result of the rename.
+            if let Ok(replaced) = object.get_binary("dropTarget")
+                && self.restored_uuids.contains(&hex::encode(replaced.bytes))
+            {
+                self.note_missing_source(&from, to);
+            }
             return Ok(());
         }
         if self.empty_series.remove(&from.to_string()) {
@@ -196,6 +207,12 @@ impl Replay<'_> {
         self.server.unstage(&|name| *name == from || *name == to)?;
         // A retry after a failover finds the collection renamed already.
         self.run("admin", &from, &raw(&command)?, &[Code::NamespaceNotFound])
+    }
+
+    fn note_missing_source(&mut self, from: &Namespace, to: Namespace) {
+        self.unapplied.entry(to).or_insert_with_key(|to| {
+            format!("the collection that the oplog renames from {from} to {to}: the dump lacks it")
+        });
     }
 
     fn rename_series(&mut self, from: &Namespace, to: &Namespace) -> Result<(), TransferError> {

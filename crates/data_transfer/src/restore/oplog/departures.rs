@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use bson::RawDocument;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::arrivals::{named_by, renamed_from, uuid_of};
+use super::arrivals::{Arrivals, named_by, renamed_from, uuid_of};
 use super::{Server, text};
 
 /// The hashes of the first and the last document of a dumped collection.
@@ -72,7 +72,7 @@ impl Departures {
     }
 
     /// Examines the next operation of the replay.
-    pub fn pass(&mut self, operation: &RawDocument) {
+    pub fn pass(&mut self, operation: &RawDocument, arrivals: &Arrivals) {
         let (Ok(object), namespace) = (operation.get_document("o"), text(operation, "ns")) else {
             return;
         };
@@ -80,7 +80,7 @@ impl Departures {
             "i" => self.note_insert(namespace, operation, object),
             "c" => {
                 self.note_drop(namespace.trim_end_matches("$cmd"), object);
-                self.note_name(operation);
+                self.note_name(operation, arrivals);
             }
             _ => {}
         }
@@ -111,7 +111,7 @@ impl Departures {
         }
     }
 
-    fn note_name(&mut self, operation: &RawDocument) {
+    fn note_name(&mut self, operation: &RawDocument, arrivals: &Arrivals) {
         let Some((name, uuid)) = named_by(operation) else {
             return;
         };
@@ -120,7 +120,9 @@ impl Departures {
             // The rename drops the collection that had its target's name.
             self.renamed.remove(&name);
             let mut dumped_name = self.renamed.remove(from);
-            if let Some(source) = self.dumped.get_mut(from).filter(|it| it.uuid == uuid) {
+            if let Some(source) = self.dumped.get_mut(from).filter(|it| it.uuid == uuid)
+                && !arrivals.awaits(from)
+            {
                 source.has_left = true;
                 dumped_name = Some(from.to_owned());
             }
@@ -151,6 +153,10 @@ impl Departures {
                 _ if dumped.is_successor_dumped => missing.push(format!(
                     "the documents that {name} had when it was renamed to {current}: the dump has \
                      those of the next collection of that name"
+                )),
+                _ if current == name => warnings.push(format!(
+                    "the oplog renames {name} and renames it back; if the dump read it in between, \
+                     it lacks its documents"
                 )),
                 _ => warnings.push(format!(
                     "the oplog renames {name} to {current}; if the dump read {name} after that, \

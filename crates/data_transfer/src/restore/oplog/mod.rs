@@ -28,7 +28,7 @@ use super::time_series::{TimeSeries, series_of};
 use crate::TransferError;
 use crate::dump_format::{Documents, OLD_INDEXES, ROLES, USERS};
 use crate::progress::{CountingReader, TransferProgress};
-use arrivals::Arrivals;
+use arrivals::{Arrivals, Scan, uuid_of};
 use departures::Departures;
 pub(super) use departures::Ends;
 
@@ -64,18 +64,19 @@ pub(super) fn replay(
     progress: &TransferProgress,
 ) -> Result<Replayed, TransferError> {
     progress.at_of(0, entries.stream_position().map_err(TransferError::Output)?);
-    let mut dumped = server.dumped_uuids();
+    let mut scan = Scan::new(server.dumped_uuids());
     let mut replay = Replay::new(server, indexes, series, accounts);
     entries.rewind().map_err(TransferError::Output)?;
     for_each_entry(&entries, |entry| {
-        replay.arrivals.scan(entry, &mut dumped);
+        scan.examine(entry);
         Ok(())
     })?;
+    replay.arrivals = scan.finish();
     entries.rewind().map_err(TransferError::Output)?;
     let mut applied = 0;
     for_each_entry(CountingReader::new(entries, progress.clone()), |entry| {
         replay.entry(entry)?;
-        replay.arrivals.pass(entry);
+        replay.arrivals.pass();
         applied += 1;
         Ok(())
     })?;
@@ -132,6 +133,8 @@ struct Replay<'a> {
     accounts: &'a mut DeferredAccounts,
     arrivals: Arrivals,
     departures: Departures,
+    /// The source's UUIDs of the collections that came from the dump, or that the replay created.
+    restored_uuids: BTreeSet<String>,
     /// The number of operations to which each warning applies.
     omissions: BTreeMap<String, u64>,
     /// The time series that an oplog of Collection Store has created.
@@ -156,6 +159,7 @@ impl<'a> Replay<'a> {
     ) -> Self {
         Replay {
             departures: Departures::new(server),
+            restored_uuids: server.dumped_uuids().into_values().collect(),
             server,
             indexes,
             accounts,
@@ -224,7 +228,7 @@ impl<'a> Replay<'a> {
     /// Applies one operation.
     fn operation(&mut self, operation: &RawDocument) -> Result<(), TransferError> {
         let (kind, namespace) = (text(operation, "op"), text(operation, "ns"));
-        self.departures.pass(operation);
+        self.departures.pass(operation, &self.arrivals);
         if kind == "n" || (kind != "c" && (self.skips(namespace) || self.is_outdated(namespace))) {
             return Ok(());
         }
@@ -233,7 +237,7 @@ impl<'a> Replay<'a> {
             .get_document("o")
             .map_err(|_| malformed(operation))?;
         if kind == "c" {
-            return self.command(database, object);
+            return self.command(database, object, uuid_of(operation));
         }
         let (named, written) = match (kind, operation.get_document("o2")) {
             ("i", _) => (object, Some(object)),

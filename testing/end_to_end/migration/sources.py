@@ -18,6 +18,7 @@ from pymongo import MongoClient, WriteConcern
 from pymongo.errors import OperationFailure
 
 import application
+import changing_catalog
 import comparison
 import harness
 from harness import Argument, Client, Server
@@ -79,6 +80,14 @@ class Sources:
             self.run(0, "restore", "--uri", target.uri, "--from", dump, "--bypassDocumentValidation")
             self.assert_equal(source, target, natural_order)
         return text
+
+    def changing_catalog(self) -> None:
+        if self.version < (5, 0):
+            return
+        server = self.start(self.path("changing"), replica_set="rs")
+        with self.target() as target:
+            changing_catalog.check(self.run, server, target, self.path("dumps"))
+        self.say("replica set: dumped while its catalog changed between the listings")
 
     def standalone(self) -> None:
         data = self.path("standalone")
@@ -388,7 +397,7 @@ def _runs_in(directory: Path) -> bool:
 
 
 def main() -> None:
-    kinds = ["standalone", "replica_set", "sharded"]
+    kinds = ["standalone", "replica_set", "changing_catalog", "sharded"]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--mongod", required=True, help="beside which mongos is")
     parser.add_argument("--cstore", required=True)

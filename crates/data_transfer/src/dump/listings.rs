@@ -21,6 +21,12 @@ pub(super) fn has_renames(before: &[Collection], after: &[Collection]) -> bool {
     })
 }
 
+/// Whether each name belongs to the same collection in both listings.
+pub(super) fn has_same_collections(before: &[Collection], after: &[Collection]) -> bool {
+    let is_same = |(a, b): (&Collection, &Collection)| a.key() == b.key() && a.uuid() == b.uuid();
+    before.len() == after.len() && before.iter().zip(after).all(is_same)
+}
+
 /// The namespaces in which two listings differ, and what happened to each.
 pub(super) fn differences(before: &[Collection], after: &[Collection]) -> Vec<(String, Change)> {
     let mut found = Vec::new();

@@ -26,6 +26,7 @@ const ATTEMPTS_MAX: usize = 20;
 const MAJORITY_MS: i32 = 10_000;
 const DISCARDED: &str = "the source discarded the snapshot, because the dump took longer than its \
                          minSnapshotHistoryWindowInSeconds";
+const UNSETTLED: &str = "collections kept being created or dropped while a snapshot was taken";
 
 /// The server that is dumped.
 pub(super) struct Server {
@@ -88,6 +89,7 @@ impl<'a> Reader<'a> {
         warn: &dyn Fn(&str),
     ) -> Result<(Vec<Collection>, Reader<'a>), TransferError> {
         let (mut collections, mut warnings) = catalog::read(member, args)?;
+        let may_copy_oplog = args.oplog && server.is_foreign;
         let mut attempt = 0;
         let snapshot = loop {
             attempt += 1;
@@ -100,6 +102,10 @@ impl<'a> Reader<'a> {
             let may_differ = attempt >= EXACT_ATTEMPTS && !has_renames(&before, &collections);
             if may_differ || before == collections && collections.iter().all(|it| !it.is_unsettled)
             {
+                // A replay assumes that the documents are no older than the listing.
+                if may_copy_oplog && !listings::has_same_collections(&before, &collections) {
+                    break Err(UNSETTLED.to_owned());
+                }
                 warnings.extend(listings::unite(before, &mut collections));
                 break snapshot;
             } else if attempt == ATTEMPTS_MAX {
@@ -114,7 +120,7 @@ impl<'a> Reader<'a> {
         let reader = Reader {
             server,
             snapshot,
-            may_copy_oplog: args.oplog && server.is_foreign,
+            may_copy_oplog,
             outside: Mutex::default(),
             dropped: Mutex::default(),
             missed_scratch: Mutex::default(),
@@ -173,15 +179,15 @@ impl<'a> Reader<'a> {
         collection: &Collection,
         source: &Source,
     ) -> Result<Results, TransferError> {
-        let results = self.open_by_name(member, source)?;
+        let (results, time) = self.open_by_name(member, source)?;
         if collection.is_scratch() {
             // A replay renames it over the target of its `$out`, so it needs all its documents.
             let may_be_late =
-                results.time.is_none() || results.is_empty() && !self.server.keeps_old_names();
+                time.is_none() || results.is_empty() && !self.server.keeps_old_names();
             if self.may_copy_oplog && may_be_late {
                 match listings::still_has_name(member, collection) {
                     // A dump that stays within its snapshot needs no replay.
-                    Err(TransferError::Interrupted(cause)) if results.time.is_some() => {
+                    Err(TransferError::Interrupted(cause)) if time.is_some() => {
                         *self.missed_scratch.lock() = Some(cause);
                     }
                     checked => drop(checked?),
@@ -192,15 +198,15 @@ impl<'a> Reader<'a> {
         let is_ordinary = collection.uuid().is_some()
             && !source.collection.starts_with("system.")
             && !crate::SERVER_DATABASES.contains(&&*source.database);
-        if !is_ordinary || results.time.is_some() && !results.is_empty() {
+        if !is_ordinary || time.is_some() && !results.is_empty() {
             return Ok(results);
         }
         // Before 7.0, MongoDB resolves even the name of a snapshot read in its current catalog.
-        if (self.server.is_foreign || results.time.is_none())
+        if (self.server.is_foreign || time.is_none())
             && !listings::still_has_name(member, collection)?
         {
             self.dropped.lock().insert(source.name());
-        } else if let Some(time) = results.time
+        } else if let Some(time) = time
             && !collection.is_unsettled
             && !existed(member, source, time)?
         {
@@ -211,16 +217,21 @@ impl<'a> Reader<'a> {
         Ok(results)
     }
 
-    /// Reads from the snapshot if possible.
-    fn open_by_name(&self, member: &mut Member, source: &Source) -> Result<Results, TransferError> {
+    /// Reads from the snapshot if possible, and then returns its time too. MongoDB's reply has no
+    /// time if it finds no collection.
+    fn open_by_name(
+        &self,
+        member: &mut Member,
+        source: &Source,
+    ) -> Result<(Results, Option<Timestamp>), TransferError> {
         let snapshot = self.snapshot.as_ref().ok();
         let Some(snapshot) = snapshot.filter(|_| !self.server.has_discarded_snapshot()) else {
-            return open_current(member, source);
+            return Ok((open_current(member, source)?, None));
         };
         let error = match open(member, source, find(source, at(Some(snapshot.time)))) {
             Ok(mut results) => {
                 results.has_fallback = self.server.is_foreign;
-                return Ok(results);
+                return Ok((results, Some(snapshot.time)));
             }
             Err(error) if self.server.is_foreign => error,
             Err(error) => return Err(error),
@@ -232,7 +243,7 @@ impl<'a> Reader<'a> {
             Some((_, reason)) => drop(self.outside.lock().insert(source.name(), reason.to_owned())),
             None => return Err(error),
         }
-        open_current(member, source)
+        Ok((open_current(member, source)?, None))
     }
 }
 

@@ -232,6 +232,52 @@ async fn a_collection_that_returned_to_its_name_before_the_listing_is_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_collection_that_is_dumped_as_empty_between_renames_fails_only_if_it_had_documents() {
+    let cluster = Cluster::start(1).await;
+    let database = cluster.client().await.database("d");
+    let add = |name, id| of(1, insert(name, id));
+    let delete = |name: &str, id: i32| {
+        of(
+            1,
+            doc! { "op": "d", "ns": format!("d.{name}"), "o": { "_id": id } },
+        )
+    };
+    // The writes under the first and the second name, and the documents, if none is missing.
+    for (first, second, expected) in [
+        (vec![], vec![], Some(vec![])),
+        (vec![], vec![add("y", 1)], Some(vec![1])),
+        (vec![add("x", 1), delete("x", 1)], vec![], Some(vec![])),
+        (
+            vec![add("x", 1)],
+            vec![delete("y", 1), add("y", 1)],
+            Some(vec![1]),
+        ),
+        (vec![add("x", 1)], vec![], None),
+        (vec![add("x", 1)], vec![add("y", 2), delete("y", 2)], None),
+        (vec![add("x", 1), add("x", 2)], vec![delete("y", 1)], None),
+    ] {
+        let (arrival, departure) = (rename(1, "x", "y"), rename(1, "y", "z"));
+        let entries = [
+            vec![create(1, "x")],
+            first,
+            vec![arrival],
+            second,
+            vec![departure],
+        ]
+        .concat();
+        let dump = Dump::new()
+            .collection("y", &metadata(1), &[])
+            .file("oplog.bson", &entries);
+        let code = i32::from(expected.is_none());
+        dump.restore(&cluster, &[REPLAY], code).await;
+        if let Some(expected) = expected {
+            assert_eq!(ids(&database, "z").await, expected, "{entries:?}");
+        }
+        database.drop().await.expect("dropped");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replacement_that_the_dump_lacks_is_reported() {
     let cluster = Cluster::start(1).await;
     let database = cluster.client().await.database("d");

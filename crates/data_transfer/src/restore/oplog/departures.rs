@@ -4,11 +4,12 @@
 //! collection of that name. The replay gives the new name to these, so the renamed collection's own
 //! documents are missing. Nothing records when a dump read a collection, so each such rename gets a
 //! warning. It is an error if the dump evidently has a successor: the oplog creates the name again,
-//! and inserts the very documents that the dump has first and last.
+//! and inserts the very documents that the dump has first and last. So it is if the dump has no
+//! documents, although the oplog shows that the collection got its dumped name with some.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use bson::RawDocument;
+use bson::{RawDocument, rawdoc};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::arrivals::{Arrivals, named_by, renamed_from, uuid_of};
@@ -26,22 +27,20 @@ impl Ends {
     }
 }
 
-/// How a dumped collection got the name that the dump has for it.
-#[derive(Clone, Copy)]
-enum Origin {
-    BeforeOplog,
-    Created,
-    Renamed,
-}
-
 struct Dumped {
     uuid: String,
     ends: Option<Ends>,
-    origin: Origin,
+    is_created_in_oplog: bool,
     has_left: bool,
     /// The UUID of the latest successor, and the ends that the oplog has not inserted into it.
     successor: Option<(String, Vec<u64>)>,
     is_successor_dumped: bool,
+}
+
+struct Empty {
+    dumped_name: String,
+    /// The hashed `_id` of each document that it got before that name, and that is not deleted.
+    earlier_ids: BTreeSet<u64>,
 }
 
 /// What the oplog says about the names of the dumped collections.
@@ -49,16 +48,29 @@ pub(super) struct Departures {
     dumped: BTreeMap<String, Dumped>,
     /// The dumped name of each renamed collection that still exists, by its current name.
     renamed: BTreeMap<String, String>,
+    /// The collections that are dumped without documents, by UUID.
+    empty: BTreeMap<String, Empty>,
 }
 
 impl Departures {
     pub fn new(server: &dyn Server) -> Departures {
         let ends = server.dumped_ends();
+        let mut empty = BTreeMap::new();
         let dumped = server.dumped_uuids().into_iter().map(|(name, uuid)| {
+            if !ends.contains_key(&name) {
+                let (dumped_name, earlier_ids) = (name.clone(), BTreeSet::new());
+                empty.insert(
+                    uuid.clone(),
+                    Empty {
+                        dumped_name,
+                        earlier_ids,
+                    },
+                );
+            }
             let collection = Dumped {
                 uuid,
                 ends: ends.get(&name).copied(),
-                origin: Origin::BeforeOplog,
+                is_created_in_oplog: false,
                 has_left: false,
                 successor: None,
                 is_successor_dumped: false,
@@ -68,6 +80,7 @@ impl Departures {
         Departures {
             dumped: dumped.collect(),
             renamed: BTreeMap::new(),
+            empty,
         }
     }
 
@@ -77,13 +90,36 @@ impl Departures {
             return;
         };
         match text(operation, "op") {
-            "i" => self.note_insert(namespace, operation, object),
+            "i" => {
+                self.note_insert(namespace, operation, object);
+                if let Some((empty, id)) = self.written_empty(operation, object)
+                    && arrivals.awaits(&empty.dumped_name)
+                {
+                    empty.earlier_ids.insert(id);
+                }
+            }
+            "d" => {
+                if let Some((empty, id)) = self.written_empty(operation, object) {
+                    empty.earlier_ids.remove(&id);
+                }
+            }
             "c" => {
                 self.note_drop(namespace.trim_end_matches("$cmd"), object);
                 self.note_name(operation, arrivals);
             }
             _ => {}
         }
+    }
+
+    /// The collection that an operation writes, if it is dumped as empty, and the hashed `_id`.
+    fn written_empty(
+        &mut self,
+        operation: &RawDocument,
+        document: &RawDocument,
+    ) -> Option<(&mut Empty, u64)> {
+        let empty = self.empty.get_mut(&uuid_of(operation)?)?;
+        let id = rawdoc! { "_id": document.get("_id").ok()?? };
+        Some((empty, xxh3_64(id.as_bytes())))
     }
 
     fn note_insert(&mut self, namespace: &str, operation: &RawDocument, document: &RawDocument) {
@@ -133,7 +169,7 @@ impl Departures {
             return;
         };
         if !dumped.has_left && dumped.uuid == uuid {
-            dumped.origin = from.map_or(Origin::Created, |_| Origin::Renamed);
+            dumped.is_created_in_oplog = from.is_none();
         } else if dumped.has_left && from.is_none() {
             dumped.successor = dumped.ends.map(|ends| (uuid, ends.0.to_vec()));
         }
@@ -143,12 +179,12 @@ impl Departures {
     pub fn report(&self, missing: &mut Vec<String>, warnings: &mut Vec<String>) {
         for (current, name) in &self.renamed {
             let dumped = &self.dumped[name];
-            match (dumped.ends, dumped.origin) {
+            match self.empty.get(&dumped.uuid) {
                 // The oplog has all of its documents.
-                (None, Origin::Created) => {}
+                Some(_) if dumped.is_created_in_oplog => {}
                 // The replay has dropped its earlier name, because the dump seemed to have it.
-                (None, Origin::Renamed) => missing.push(format!(
-                    "the documents of {name}, if it had any: it was renamed during the dump, which has none"
+                Some(empty) if !empty.earlier_ids.is_empty() => missing.push(format!(
+                    "the documents of {name}: it was renamed during the dump, which has none"
                 )),
                 _ if dumped.is_successor_dumped => missing.push(format!(
                     "the documents that {name} had when it was renamed to {current}: the dump has \

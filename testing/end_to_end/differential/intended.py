@@ -138,8 +138,8 @@ def _has_broken_text(result: Any) -> bool:
     return any(c == "\ufffd" or "\udc80" <= c <= "\udcff" for it in texts for c in it)
 
 
-def _rounding_errors(difference: Difference) -> tuple[list[float], list[float]]:
-    """The numbers in the documents, and our differing results if each is within the rounding error of the largest of those numbers."""
+def _rounding_errors(difference: Difference) -> tuple[list[float], list[tuple[float, float]]]:
+    """The numbers in the documents, and the differing results if each is within the rounding error of the largest of those numbers."""
     inputs = [it for it in walk(difference.case.documents) if isinstance(it, int | float) and math.isfinite(it)]
     expected, actual = ([it for it in walk(side) if not isinstance(it, dict | list)] for side in (difference.expected, difference.actual))
     if not inputs or len(expected) != len(actual):
@@ -147,23 +147,24 @@ def _rounding_errors(difference: Difference) -> tuple[list[float], list[float]]:
     error = math.ulp(max(map(abs, inputs))) * len(inputs)
     pairs = [(theirs, ours) for theirs, ours in zip(expected, actual, strict=True) if render(theirs) != render(ours)]
     is_close = all(type(a) is type(b) is float and 0 < abs(a - b) <= error for a, b in pairs)
-    return inputs, [ours for _, ours in pairs if is_close]
+    return inputs, pairs if is_close else []
 
 
 def _keeps_rounding_error(difference: Difference) -> bool:
     """Whether each difference is within the rounding error of the largest input, in a result that is too small to include it."""
     inputs, results = _rounding_errors(difference)
-    return bool(results) and all(abs(it) < max(map(abs, inputs)) / len(inputs) / 2 for it in results)
+    return bool(results) and all(abs(ours) < max(map(abs, inputs)) / len(inputs) / 2 for _, ours in results)
 
 
 def _is_correctly_rounded(difference: Difference) -> bool:
-    """Whether each result that differs in its last digits is the correctly rounded sum of some inputs, or their mean."""
+    """Whether each of our differing results is the correctly rounded sum or mean of some inputs, and MongoDB's is not."""
     inputs, results = _rounding_errors(difference)
     # The subsets of a shrunk case are few.
     if not results or len(inputs) > 12:
         return False
     subsets = (it for count in range(1, len(inputs) + 1) for it in itertools.combinations(inputs, count))
-    return set(results) <= {math.fsum(it) / divisor for it in subsets for divisor in (1, len(it))}
+    exact = {math.fsum(it) / divisor for it in subsets for divisor in (1, len(it))}
+    return all(ours in exact and theirs not in exact for theirs, ours in results)
 
 
 def _has_several_predicates(difference: Difference) -> bool:

@@ -178,7 +178,7 @@ def full_disk(cluster: Cluster) -> None:
             return codes == {"disk_full"} and "14031" in str(shop.command(insert, check=False))
 
         eventually("error 14031", stays_full)
-        cluster.finds("disk_full", flags="--skip backup")
+        cluster.findings_seen.add("disk_full")
         leave_free(Path(), 4096)
         cluster.is_healthy()
 

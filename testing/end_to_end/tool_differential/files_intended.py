@@ -139,7 +139,7 @@ RULES = [
         "the last line of TSV is read, even if it is the header",
         "a last TSV line without a line ending",
         (1, 0),
-        lambda it: "--headerline" in it.case.traits and _keeps_last_line(it) and not _stored(it.actual),
+        lambda it: {"--headerline", "one line"} <= it.case.traits and _keeps_last_line(it) and not _stored(it.actual),
     ),
     _rule("--legacy keeps empty objects", "with `--legacy`, an empty object", (0, 0), _keeps_empty_objects),
     _rule(

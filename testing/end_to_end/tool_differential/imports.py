@@ -172,7 +172,7 @@ def tables(random: Random) -> Case:
         text = ending.join(lines) + ending * (flaw != "no last line ending")
     encodings = {"legacy encoding": ["windows-1252"], "UTF-16": ["utf-16"]}.get(flaw or "", ["utf-8", "utf-8-sig"])
     content = text.encode(random.choice(encodings), "replace")
-    traits = {kind, flaw or "valid", *["empty"] * (not text.strip()), *flags}
+    traits = {kind, flaw or "valid", *["empty"] * (not text.strip()), *["one line"] * ("\n" not in text), *flags}
     return _file_case(random, content, kind, flags, traits)
 
 

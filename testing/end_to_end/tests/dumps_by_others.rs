@@ -242,6 +242,10 @@ async fn a_collection_that_is_dumped_as_empty_between_renames_fails_only_if_it_h
             doc! { "op": "d", "ns": format!("d.{name}"), "o": { "_id": id } },
         )
     };
+    let update = of(
+        1,
+        doc! { "op": "u", "ns": "d.x", "o": { "$set": { "a": 1 } }, "o2": { "_id": 1 } },
+    );
     // The writes under the first and the second name, and the documents, if none is missing.
     for (first, second, expected) in [
         (vec![], vec![], Some(vec![])),
@@ -253,6 +257,8 @@ async fn a_collection_that_is_dumped_as_empty_between_renames_fails_only_if_it_h
             Some(vec![1]),
         ),
         (vec![add("x", 1)], vec![], None),
+        (vec![update.clone()], vec![delete("y", 1)], Some(vec![])),
+        (vec![update], vec![], None),
         (vec![add("x", 1)], vec![add("y", 2), delete("y", 2)], None),
         (vec![add("x", 1), add("x", 2)], vec![delete("y", 1)], None),
     ] {

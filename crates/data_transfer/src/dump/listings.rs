@@ -36,6 +36,9 @@ pub(super) fn differences(before: &[Collection], after: &[Collection]) -> Vec<(S
         match position(before, collection) {
             _ if collection.is_unsettled => note(collection, Change::Removed),
             Ok(place) if before[place] == *collection => {}
+            Ok(place) if before[place].uuid() != collection.uuid() => {
+                note(collection, Change::Replaced)
+            }
             Ok(_) => note(collection, Change::Redefined),
             Err(_) => note(collection, Change::Created),
         }
@@ -50,6 +53,7 @@ pub(super) enum Change {
     Created,
     Redefined,
     Removed,
+    Replaced,
 }
 
 /// Adds the collections that only the earlier listing has, because the snapshot between the two may
@@ -60,6 +64,11 @@ pub(super) fn unite(before: Vec<Collection>, after: &mut Vec<Collection>) -> Vec
         let (what, effect) = match change {
             Change::Created => ("created", maybe_empty),
             Change::Removed => ("dropped or renamed", maybe_empty),
+            Change::Replaced => (
+                "replaced",
+                "it is dumped as empty if the snapshot lacks it, and its options and indexes may be \
+                 newer than its documents",
+            ),
             Change::Redefined => (
                 "redefined",
                 "its options and indexes may be newer than its documents",
@@ -78,7 +87,7 @@ pub(super) fn unite(before: Vec<Collection>, after: &mut Vec<Collection>) -> Vec
         collection.is_unsettled = true;
         match position(after, &collection) {
             Ok(place) if after[place].is_unsettled => after[place] = collection,
-            Ok(_) => {}
+            Ok(place) => after[place].is_unsettled = after[place].uuid() != collection.uuid(),
             Err(place) => after.insert(place, collection),
         }
     }
@@ -159,7 +168,7 @@ mod tests {
         let unsettled = after
             .iter_mut()
             .map(|it| std::mem::take(&mut it.is_unsettled));
-        assert_eq!(Vec::from_iter(unsettled), [false, true, true, false, true]);
+        assert_eq!(Vec::from_iter(unsettled), [false, true, true, true, true]);
         assert_eq!(after, listing(&all));
         let starts: Vec<_> = warnings
             .iter()
@@ -167,7 +176,7 @@ mod tests {
             .collect();
         let expected = [
             "d.new was created",
-            "d.out was redefined",
+            "d.out was replaced",
             "d.gone was dropped or renamed",
             "d.tmp was dropped or renamed",
         ];

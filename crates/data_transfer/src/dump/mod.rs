@@ -80,6 +80,7 @@ fn attempt(
     } else {
         Err("this server's oplog is not captured".to_owned())
     };
+    let has_oplog = oplog_start.is_ok();
     let oplog_start = |need: &str| {
         oplog_start.clone().map_err(|reason| {
             TransferError::Failed(format!(
@@ -87,7 +88,8 @@ fn attempt(
             ))
         })
     };
-    let (collections, reader) = member.with_retries(|it| Reader::begin(it, server, args, warn))?;
+    let (collections, reader) =
+        member.with_retries(|it| Reader::begin(it, server, args, has_oplog, warn))?;
     let mut dumped = Dumped {
         collections: collections.len(),
         address: member.address().to_owned(),

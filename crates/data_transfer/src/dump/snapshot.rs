@@ -86,10 +86,10 @@ impl<'a> Reader<'a> {
         member: &mut Member,
         server: &'a Server,
         args: &DumpOptions,
+        may_copy_oplog: bool,
         warn: &dyn Fn(&str),
     ) -> Result<(Vec<Collection>, Reader<'a>), TransferError> {
         let (mut collections, mut warnings) = catalog::read(member, args)?;
-        let may_copy_oplog = args.oplog && server.is_foreign;
         let mut attempt = 0;
         let snapshot = loop {
             attempt += 1;
@@ -100,14 +100,16 @@ impl<'a> Reader<'a> {
             let before = collections;
             (collections, warnings) = catalog::read(member, args)?;
             let may_differ = attempt >= EXACT_ATTEMPTS && !has_renames(&before, &collections);
-            if may_differ || before == collections && collections.iter().all(|it| !it.is_unsettled)
+            // A replay assumes that the documents are no older than the listing.
+            let is_replayable =
+                !may_copy_oplog || listings::has_same_collections(&before, &collections);
+            if may_differ && is_replayable
+                || before == collections && collections.iter().all(|it| !it.is_unsettled)
             {
-                // A replay assumes that the documents are no older than the listing.
-                if may_copy_oplog && !listings::has_same_collections(&before, &collections) {
-                    break Err(UNSETTLED.to_owned());
-                }
                 warnings.extend(listings::unite(before, &mut collections));
                 break snapshot;
+            } else if attempt == ATTEMPTS_MAX && may_differ {
+                break Err(UNSETTLED.to_owned());
             } else if attempt == ATTEMPTS_MAX {
                 return Err(TransferError::Failed(
                     "cannot take a consistent snapshot because collections keep being renamed; \

@@ -39,7 +39,7 @@ struct Dumped {
 
 struct Empty {
     dumped_name: String,
-    /// The hashed `_id` of each document that it got before that name, and that is not deleted.
+    /// The hashed `_id` of each document that it had before that name, and that is not deleted.
     earlier_ids: BTreeSet<u64>,
 }
 
@@ -92,10 +92,11 @@ impl Departures {
         match text(operation, "op") {
             "i" => {
                 self.note_insert(namespace, operation, object);
-                if let Some((empty, id)) = self.written_empty(operation, object)
-                    && arrivals.awaits(&empty.dumped_name)
-                {
-                    empty.earlier_ids.insert(id);
+                self.note_document(operation, object, arrivals);
+            }
+            "u" => {
+                if let Ok(selector) = operation.get_document("o2") {
+                    self.note_document(operation, selector, arrivals);
                 }
             }
             "d" => {
@@ -108,6 +109,15 @@ impl Departures {
                 self.note_name(operation, arrivals);
             }
             _ => {}
+        }
+    }
+
+    /// Notes that the document with the `_id` of `named` exists after an operation.
+    fn note_document(&mut self, operation: &RawDocument, named: &RawDocument, arrivals: &Arrivals) {
+        if let Some((empty, id)) = self.written_empty(operation, named)
+            && arrivals.awaits(&empty.dumped_name)
+        {
+            empty.earlier_ids.insert(id);
         }
     }
 

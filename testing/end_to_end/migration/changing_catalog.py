@@ -33,6 +33,11 @@ def _rename_and_return(shop: Database[Any], number: int) -> None:
     shop.create_collection(f"new{number}")
 
 
+def _copy_back(shop: Database[Any]) -> None:
+    shop.away.aggregate([{"$out": "orders"}])
+    shop.away.drop()
+
+
 def _following(script: Script) -> Observer:
     def observe(step: str, _: Server) -> bool:
         if script and script[0][0] == step:
@@ -66,13 +71,14 @@ def check(run: Callable[..., str], source: Server, target: Server, directory: Pa
             return messages
 
         shop = theirs.shop
-        # The dump makes 20 attempts to take a snapshot, and accepts differing listings from the fourth on.
+        # The dump accepts differing listings from its 20th attempt on.
         for change, count in itertools.product([_write_out, _recreate, _rename_and_return], [6, 21]):
             script: Script = [("before listDatabases", partial(change, shop, number + 1)) for number in range(count)]
             messages = transfer(script, "--oplog", "--oplogReplay")
             assert ("kept being created or dropped" in messages) == (count > 20), messages
         script = [("before find", shop.orders.drop), ("before listCollections", partial(shop.create_collection, "orders"))]
-        messages = transfer(script * 4, "--db=shop")
+        messages = transfer(script * 20, "--db=shop")
         assert "shop.orders was replaced" in messages and "was renamed" not in messages, messages
         away, back = partial(shop.orders.rename, "away"), partial(shop.away.rename, "orders")
+        transfer([("before find", away), ("before listCollections", partial(_copy_back, shop))] * 4, "--db=shop")
         transfer([("before find", away), ("before listCollections", back)], "--db=shop")

@@ -244,7 +244,7 @@ async fn a_collection_that_is_dumped_as_empty_between_renames_fails_only_if_it_h
     };
     let update = of(
         1,
-        doc! { "op": "u", "ns": "d.x", "o": { "$set": { "a": 1 } }, "o2": { "_id": 1 } },
+        doc! { "op": "u", "ns": "d.x", "o": { "$set": { "a": 1 } }, "o2": { "_id": 1.0 } },
     );
     // The writes under the first and the second name, and the documents, if none is missing.
     for (first, second, expected) in [

@@ -19,9 +19,9 @@ use crate::TransferError;
 use crate::member::{Member, Results, SNAPSHOT_TOO_OLD};
 
 /// How often a snapshot is taken in the hope that the catalog does not change meanwhile.
-const EXACT_ATTEMPTS: usize = 4;
+const EXACT_ATTEMPTS: usize = 20;
 /// The limit on attempts while collections are being renamed.
-const ATTEMPTS_MAX: usize = 20;
+const ATTEMPTS_MAX: usize = 40;
 /// How long MongoDB's majority may take to reach the listed state.
 const MAJORITY_MS: i32 = 10_000;
 const DISCARDED: &str = "the source discarded the snapshot, because the dump took longer than its \
@@ -100,16 +100,14 @@ impl<'a> Reader<'a> {
             let before = collections;
             (collections, warnings) = catalog::read(member, args)?;
             let may_differ = attempt >= EXACT_ATTEMPTS && !has_renames(&before, &collections);
-            // A replay assumes that the documents are no older than the listing.
-            let is_replayable =
-                !may_copy_oplog || listings::has_same_collections(&before, &collections);
-            if may_differ && is_replayable
-                || before == collections && collections.iter().all(|it| !it.is_unsettled)
+            if may_differ || before == collections && collections.iter().all(|it| !it.is_unsettled)
             {
+                // A replay assumes that the documents are no older than the listing.
+                if may_copy_oplog && !listings::has_same_collections(&before, &collections) {
+                    break Err(UNSETTLED.to_owned());
+                }
                 warnings.extend(listings::unite(before, &mut collections));
                 break snapshot;
-            } else if attempt == ATTEMPTS_MAX && may_differ {
-                break Err(UNSETTLED.to_owned());
             } else if attempt == ATTEMPTS_MAX {
                 return Err(TransferError::Failed(
                     "cannot take a consistent snapshot because collections keep being renamed; \

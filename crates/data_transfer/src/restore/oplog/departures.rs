@@ -9,7 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bson::{RawDocument, rawdoc};
+use bson::RawDocument;
+use document::key_encoding::id_key;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::arrivals::{Arrivals, named_by, renamed_from, uuid_of};
@@ -128,8 +129,7 @@ impl Departures {
         document: &RawDocument,
     ) -> Option<(&mut Empty, u64)> {
         let empty = self.empty.get_mut(&uuid_of(operation)?)?;
-        let id = rawdoc! { "_id": document.get("_id").ok()?? };
-        Some((empty, xxh3_64(id.as_bytes())))
+        Some((empty, xxh3_64(&id_key(document.get("_id").ok()??))))
     }
 
     fn note_insert(&mut self, namespace: &str, operation: &RawDocument, document: &RawDocument) {

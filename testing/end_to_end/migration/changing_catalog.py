@@ -2,6 +2,7 @@
 
 import itertools
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -82,3 +83,31 @@ def check(run: Callable[..., str], source: Server, target: Server, directory: Pa
         away, back = partial(shop.orders.rename, "away"), partial(shop.away.rename, "orders")
         transfer([("before find", away), ("before listCollections", partial(_copy_back, shop))] * 4, "--db=shop")
         transfer([("before find", away), ("before listCollections", back)], "--db=shop")
+
+
+def check_end_of_out(run: Callable[..., str], source: Server, target: Server, dump: Path) -> None:
+    """A `$out` ends after its target was read, and before its scratch collection is. The snapshot suffices, so the dump goes on."""
+    proxy, port = Proxy(), harness.free_port()
+    proxy.listen(port, source)
+    with source.client() as theirs, target.client() as ours, ThreadPoolExecutor(1) as pool:
+        for client in theirs, ours:
+            client.drop_database("shop")
+        shop = theirs.shop
+        # The largest collection is read first, after admin.system.version.
+        shop.orders.insert_one({"_id": "old", "padding": "x" * 100_000})
+        shop.input.insert_one({"_id": "new"})
+        pause = partial(theirs.admin.command, "configureFailPoint", "hangWhileBuildingDocumentSourceOutBatch")
+        pause(mode="alwaysOn")
+        try:
+            out = pool.submit(shop.input.aggregate, [{"$out": "orders"}])
+            harness.wait_for("the scratch collection", lambda: len(shop.list_collection_names()) == 3)
+            steps = ["before listDatabases", "before listDatabases", "before collStats", "after find", "after find"]
+            script: Script = [(step, lambda: None) for step in steps]
+            script.append(("before find", lambda: (pause(mode="off"), out.result())))
+            proxy.observer = _following(script)
+            messages = run(0, "dump", "--uri", f"mongodb://127.0.0.1:{port}/?directConnection=true", "--out", dump, "--oplog", "-j1")
+        finally:
+            pause(mode="off")
+        assert not script and "was renamed" not in messages, messages
+        run(0, "restore", "--uri", target.uri, "--from", dump, "--oplogReplay")
+        assert ours.shop.orders.distinct("_id") == ["old"]

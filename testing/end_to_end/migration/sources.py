@@ -87,6 +87,7 @@ class Sources:
         server = self.start(self.path("changing"), replica_set="rs")
         with self.target() as target:
             changing_catalog.check(self.run, server, target, self.path("dumps"))
+            changing_catalog.check_end_of_out(self.run, server, target, self.path("dump"))
         self.say("replica set: dumped while its catalog changed between the listings")
 
     def standalone(self) -> None:
@@ -183,7 +184,6 @@ class Sources:
         self.out_during_a_dump(uri, source, loses_snapshot=False)
         if has_snapshots:
             self.out_during_a_dump(uri, source, loses_snapshot=True)
-            self.out_during_a_dump(uri, source, loses_snapshot=False, reads_target_first=True)
             self.time_series_during_a_dump(uri, source)
         with self.target() as target:
             with application.Writer(source):
@@ -241,12 +241,10 @@ class Sources:
         source.shop.moved.drop()
         source.shop.small.drop()
 
-    def out_during_a_dump(self, uri: str, source: Client, loses_snapshot: bool, reads_target_first: bool = False) -> None:
+    def out_during_a_dump(self, uri: str, source: Client, loses_snapshot: bool) -> None:
         """The scratch collection of a `$out` is renamed before it is read. One of its documents is older than the dump's oplog."""
         shop, pause = source.shop, "hangWhileBuildingDocumentSourceOutBatch"
-        # The largest collection is read first.
-        size = 2 * shop.command("dbStats")["dataSize"] if reads_target_first else 0
-        shop.report.insert_one({"_id": "old", "padding": "x" * int(size)})
+        shop.report.insert_one({"_id": "old"})
         source.admin.command("configureFailPoint", pause, mode="alwaysOn")
         with ThreadPoolExecutor(1) as pool, ExitStack() as stack:
             stack.callback(source.admin.command, "configureFailPoint", pause, mode="off")
@@ -268,7 +266,7 @@ class Sources:
             errors = dump.stderr.read()
         source.admin.command("configureFailPoint", "failCommand", mode="off")
         shop.report.drop()
-        if loses_snapshot or (self.version < (7, 0) and not reads_target_first):
+        if loses_snapshot or self.version < (7, 0):
             assert dump.returncode == 1 and b"was renamed to report" in errors, errors
             return
         assert dump.returncode == 0, errors

@@ -32,6 +32,8 @@ const COMMAND_EXAMINED_MAX: u64 = 50_000;
 
 /// Even after a short entry, the next is expected to hold this many statements.
 const EXPECTED_STATEMENTS_MIN: usize = 32;
+/// An entry may have this many statements however often its early searches are stale.
+const CONTESTED_STATEMENTS_MIN: usize = 4;
 
 /// The next action for the caller of a planner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +70,9 @@ pub struct WritePlanner {
     statements_max: usize,
     /// The limit on the statements that are searched ahead, in proportion to the last entry.
     scans_max: usize,
+    /// The limit on the statements of an entry outside a transaction. A stale early search wastes
+    /// the evaluation of all later statements, so it lowers the limit. Applied entries raise it.
+    contested_max: usize,
     /// Whether any statement has a sort order.
     has_claims: bool,
 
@@ -176,6 +181,7 @@ impl WritePlanner {
             counted_to: 0,
             statements_max: COMMAND_STATEMENTS_MAX,
             scans_max: COMMAND_STATEMENTS_MAX,
+            contested_max: COMMAND_STATEMENTS_MAX,
             draw: None,
         };
         if !planner.bulk.options.statement_ids.is_empty() {
@@ -230,6 +236,10 @@ impl WritePlanner {
                 options,
             )?);
         }
+        if let Some(position) = writer.stale_from {
+            self.contested_max =
+                (2 * position).clamp(CONTESTED_STATEMENTS_MIN, COMMAND_STATEMENTS_MAX);
+        }
         let header = self.header(environment.now_ms);
         writer.evaluate(header, reader, options, |entry| {
             self.add_statements(entry, environment)
@@ -260,6 +270,9 @@ impl WritePlanner {
             self.statements_max = self
                 .scans_max
                 .clamp(EXPECTED_STATEMENTS_MIN, COMMAND_STATEMENTS_MAX);
+            self.contested_max = self
+                .scans_max
+                .clamp(self.contested_max, COMMAND_STATEMENTS_MAX);
         }
         self.forget_finished();
         Ok(())

@@ -17,8 +17,7 @@ use super::prepared::{FirstTargets, Parsed};
 use super::scans::SCAN_EXAMINED_MIN;
 use super::{COMMAND_EXAMINED_MAX, Step, WritePlanner};
 use crate::bulk::{
-    COMMAND_BYTES_MAX, COMMAND_STATEMENTS_MAX, CheckBudget, KEPT_BYTES_MAX, Proposed, Search,
-    nothing_matched,
+    COMMAND_BYTES_MAX, CheckBudget, KEPT_BYTES_MAX, Proposed, Search, nothing_matched,
 };
 use crate::evaluate::{Chain, Evaluator, ParsedChange, Targets, WriteHeader};
 use crate::invariants;
@@ -275,7 +274,7 @@ impl WritePlanner {
         // A transaction has reserved auto-increment values for the expected statements only.
         let statements_max = match evaluator.is_isolated() {
             true => self.statements_max,
-            false => COMMAND_STATEMENTS_MAX,
+            false => self.contested_max,
         };
         let (mut places, mut bytes) = (
             vec![self.bulk.first_open],

@@ -120,6 +120,11 @@ class Server:
         """Waits until a field of `hello` is true; with "ok", until the server answers."""
         self._wait_for_hello(field, lambda hello: hello.get(field), seconds)
 
+    def wait_for_feature_level(self, level: int) -> None:
+        """A new cluster reaches its level shortly after it has a leader."""
+        with self.client() as client:
+            self.wait_for(f"feature level {level}", lambda: client.admin.command("cstoreStatus")["feature_level"] >= level)
+
     def wait_for_voters(self, count: int, seconds: float = WAIT_SECONDS_MAX) -> None:
         self._wait_for_hello(f"{count} voters", lambda hello: len(hello.get("hosts", [])) == count, seconds)
 

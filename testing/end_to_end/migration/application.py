@@ -16,6 +16,8 @@ DATABASES = ["shop", "media"]
 ROOT = ("admin", "root", "the root's s3cret")
 USERS = [ROOT, ("shop", "clerk", "pässword"), ("shop", "old", "only sha-1")]
 ORDERS = 3000
+# The target needs it for the stored function.
+FEATURE_LEVEL = 11
 _PICTURE = random.Random(1).randbytes(700_000)
 
 

@@ -55,6 +55,7 @@ class Sources:
     def target(self) -> Iterator[Server]:
         with harness.cstore(self.cstore, self.path("target")) as server:
             server.wait_until()
+            server.wait_for_feature_level(application.FEATURE_LEVEL)
             yield server
 
     def run(self, code: int, *arguments: Argument, says: str = "") -> str:

@@ -32,7 +32,7 @@ const COMMAND_EXAMINED_MAX: u64 = 50_000;
 
 /// Even after a short entry, the next is expected to hold this many statements.
 const EXPECTED_STATEMENTS_MIN: usize = 32;
-/// An entry may have this many statements however often its early searches are stale.
+/// The lowest limit that stale early searches can set on the statements of an entry.
 const CONTESTED_STATEMENTS_MIN: usize = 4;
 
 /// The next action for the caller of a planner.
@@ -71,8 +71,11 @@ pub struct WritePlanner {
     /// The limit on the statements that are searched ahead, in proportion to the last entry.
     scans_max: usize,
     /// The limit on the statements of an entry outside a transaction. A stale early search wastes
-    /// the evaluation of all later statements, so it lowers the limit. Applied entries raise it.
+    /// the evaluation of all later statements, and a [`crate::Window`] does not limit a small
+    /// request. So after such an entry, the limit follows what was applied.
     contested_max: usize,
+    /// Whether an early search of the current entry was stale.
+    was_stale: bool,
     /// Whether any statement has a sort order.
     has_claims: bool,
 
@@ -182,6 +185,7 @@ impl WritePlanner {
             statements_max: COMMAND_STATEMENTS_MAX,
             scans_max: COMMAND_STATEMENTS_MAX,
             contested_max: COMMAND_STATEMENTS_MAX,
+            was_stale: false,
             draw: None,
         };
         if !planner.bulk.options.statement_ids.is_empty() {
@@ -236,10 +240,7 @@ impl WritePlanner {
                 options,
             )?);
         }
-        if let Some(position) = writer.stale_from {
-            self.contested_max =
-                (2 * position).clamp(CONTESTED_STATEMENTS_MIN, COMMAND_STATEMENTS_MAX);
-        }
+        self.was_stale |= writer.stale_from.is_some();
         let header = self.header(environment.now_ms);
         writer.evaluate(header, reader, options, |entry| {
             self.add_statements(entry, environment)
@@ -270,9 +271,11 @@ impl WritePlanner {
             self.statements_max = self
                 .scans_max
                 .clamp(EXPECTED_STATEMENTS_MIN, COMMAND_STATEMENTS_MAX);
-            self.contested_max = self
-                .scans_max
-                .clamp(self.contested_max, COMMAND_STATEMENTS_MAX);
+            let least = match std::mem::take(&mut self.was_stale) {
+                true => CONTESTED_STATEMENTS_MIN,
+                false => self.contested_max,
+            };
+            self.contested_max = self.scans_max.clamp(least, COMMAND_STATEMENTS_MAX);
         }
         self.forget_finished();
         Ok(())

@@ -271,7 +271,9 @@ impl WritePlanner {
             self.statements_max = self
                 .scans_max
                 .clamp(EXPECTED_STATEMENTS_MIN, COMMAND_STATEMENTS_MAX);
-            let least = match std::mem::take(&mut self.was_stale) {
+            // A request of which no statement has finished may still fit in one entry.
+            let has_progressed = reached.open < reached.answered;
+            let least = match std::mem::take(&mut self.was_stale) && has_progressed {
                 true => CONTESTED_STATEMENTS_MIN,
                 false => self.contested_max,
             };

@@ -108,7 +108,7 @@ fn reads_hinted_keys(planned: &PlannedFind, path: &Path) -> bool {
         return false;
     };
     let is_covered = if planned.find.filter.is_always_true() {
-        position == 0
+        position == 0 && planned.find.collation.is_none()
     } else {
         // MongoDB fetches the documents if a bound is null, so such a scan is not covered.
         let mut intervals = scan.bounds.iter().flatten();
@@ -117,7 +117,9 @@ fn reads_hinted_keys(planned: &PlannedFind, path: &Path) -> bool {
             && scan.bounds[0] != bounds::everything()
             && !intervals.any(|it| it.as_point() == Some(RawBsonRef::Null))
     };
-    planned.find.hint.is_some() && index.kind.is_ordered() && !index.sparse && is_covered
+    // The keys of an index with a collation do not hold the strings themselves.
+    let has_values = index.kind.is_ordered() && !index.sparse && index.collation.is_none();
+    planned.find.hint.is_some() && has_values && is_covered
 }
 
 /// An index scan that examines one entry per value.

@@ -107,8 +107,10 @@ fn reads_hinted_keys(planned: &PlannedFind, path: &Path) -> bool {
     let Some(position) = position_of(index, path) else {
         return false;
     };
-    let is_covered = if planned.find.filter.is_always_true() {
-        position == 0 && planned.find.collation.is_none()
+    let is_covered = if planned.find.filter_document.is_empty() {
+        position == 0 && planned.find.collation.is_none() && index.partial.is_none()
+    } else if planned.find.filter.is_always_true() {
+        position == 0 && !index.may_hold_arrays(path.as_str())
     } else {
         // MongoDB fetches the documents if a bound is null, so such a scan is not covered.
         let mut intervals = scan.bounds.iter().flatten();

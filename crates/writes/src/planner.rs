@@ -72,7 +72,7 @@ pub struct WritePlanner {
     scans_max: usize,
     /// The limit on the statements of an entry outside a transaction. A stale early search wastes
     /// the evaluation of all later statements, and a [`crate::Window`] does not limit a small
-    /// request. So after such an entry, the limit follows what was applied.
+    /// request. So if such an entry finishes a statement, the limit follows what was applied.
     contested_max: usize,
     /// Whether an early search of the current entry was stale.
     was_stale: bool,

@@ -7,6 +7,7 @@ use super::{CheckResult, Event, Process, World};
 use crate::Random;
 use crate::clock::Micros;
 use crate::history::Outcome;
+use crate::replay::Reply;
 use crate::workload::{Answer, Call, ClientId, Mixed};
 
 /// How long a client waits for an answer.
@@ -184,8 +185,7 @@ impl World {
                 Err(_) => self.hosts[at].requests.push((attempt, pending)),
                 Ok(Err(finding)) => return Err(format!("machine {at}: {finding}")),
                 Ok(Ok(Outcome::Done(answer)))
-                    if self.machines[at].is_witness
-                        && !matches!(answer, Answer::Aborted | Answer::Unsupported) =>
+                    if self.machines[at].is_witness && !is_refusal(&answer) =>
                 {
                     return Err(format!("the witness on machine {at} answers {answer:?}"));
                 }
@@ -245,5 +245,17 @@ impl World {
         let after = self.clients.random.within(1..pause);
         self.plan(after, Event::Client(client));
         Ok(())
+    }
+}
+
+/// Whether an answer needs no data. An invalid statement is rejected when it is parsed, on any
+/// member; the replay checks that each rejection was due.
+fn is_refusal(answer: &Answer) -> bool {
+    let is_rejection = |reply: &Reply| matches!(reply, Reply::Rejected(_));
+    match answer {
+        Answer::Aborted | Answer::Unsupported => true,
+        Answer::Replied(reply) => is_rejection(reply),
+        Answer::BulkReplied(replies) => !replies.is_empty() && replies.iter().all(is_rejection),
+        _ => false,
     }
 }

@@ -25,7 +25,7 @@ from three_drivers import linearizable_load
 
 OUT_OF_DISK_SPACE = 14031
 DOCUMENT_BYTES = 64 << 10
-SMALL_DISK_MIB = 64
+SMALL_DISK_MIB = 128
 # Far less than the scenarios write while a member is absent. A witness must keep that log regardless.
 SHORT_LOG = ("--log-retained-mib=1", "--log-retained-entries=100", "--log-segment-kib=256")
 
@@ -194,9 +194,9 @@ def full_witness(remedy: str, cluster: Cluster) -> None:
     cluster.assert_whole()
 
 
-def burst(disk_mib: int, writers: int, document_bytes: int, cluster: Cluster) -> None:
+def burst(writers: int, document_bytes: int, cluster: Cluster) -> None:
     """The concurrent writes exceed the witness's reserve, and the absent member must still be removable."""
-    leader, absent, _ = cluster.add(), cluster.add(), cluster.add("--witness", volume=cluster.mount(disk_mib))
+    leader, absent, _ = cluster.add(), cluster.add(), cluster.add("--witness", volume=cluster.mount(SMALL_DISK_MIB))
     cluster.make_leader(leader)
     collection = cluster.client().test.large
     absent.kill()
@@ -240,33 +240,47 @@ def backlog(cluster: Cluster) -> None:
     cluster.assert_whole()
 
 
-def oversized_entry(cluster: Cluster) -> None:
-    """This transaction is one entry, which fills the smallest disk for good. The witness must follow again once its disk has grown."""
-    volume = cluster.mount(SMALL_DISK_MIB)
-    leader, follower, witness = cluster.add(), cluster.add(), cluster.add("--witness", volume=volume)
+def largest_entries(cluster: Cluster) -> None:
+    """Each transaction is one entry of nearly the largest size. The smallest disk must store them, and free their space again."""
+    leader, follower, witness = cluster.add(), cluster.add(), cluster.add("--witness", volume=cluster.mount(SMALL_DISK_MIB))
     cluster.make_leader(leader)
-    client = cluster.client()
-    with client.start_session() as session, session.start_transaction():
-        for _ in range(58):
-            client.test.large.insert_one({"bytes": os.urandom(1 << 20)}, session=session)
-    wait_for("a full witness", lambda: cluster.status()[witness.address].get("disk_full"), poll_seconds=0.2)
+    client, choices = cluster.client(), random.Random(cluster.seed)
     documents = Documents(client)
-    documents.insert(4)
-    status = cluster.status()
-    stuck = status[witness.address]
-    assert stuck["reachable"] and stuck["durable_index"] <= status[leader.address]["commit_index"] - documents.count, stuck
-    subprocess.run(["mount", "-o", f"remount,size={4 * SMALL_DISK_MIB}m", volume], check=True)
+
+    def commit_large() -> None:
+        with client.start_session() as session, session.start_transaction():
+            for _ in range(59):
+                client.test.large.insert_one({"bytes": os.urandom(1 << 20)}, session=session)
+
+    def await_witness() -> None:
+        committed = cluster.status()[leader.address]["commit_index"]
+        wait_for("the witness to follow", lambda: cluster.status()[witness.address]["durable_index"] >= committed, poll_seconds=0.2)
+
+    # The small writes vary how full the segments are when a large entry arrives.
+    for _ in range(3):
+        commit_large()
+        documents.insert(choices.randrange(1, 20))
+        await_witness()
+    # A witness that was absent receives them in immediate succession.
+    witness.kill()
+    for _ in range(3):
+        commit_large()
+    cluster.restart(witness)
+    await_witness()
     follower.kill()
     wait_for("the witness to commit writes", lambda: documents.insert(1), poll_seconds=0.2, ignore=OperationFailure)
     cluster.restart(follower)
     cluster.assert_whole()
+    documents.assert_stored()
 
 
 def tiny_disk(cluster: Cluster) -> None:
-    leader = cluster.add()
-    witness = cluster.launch("--witness", volume=cluster.mount(SMALL_DISK_MIB - 1))
-    assert witness.process.wait(WAIT_SECONDS_MAX) != 0
-    assert "its disk is too small" in witness.log(), witness.log()
+    """Smaller segments do not lower the minimum, because they do not limit the size of an entry."""
+    leader, volume = cluster.add(), cluster.mount(SMALL_DISK_MIB - 1)
+    for flags in ((), SHORT_LOG):
+        witness = cluster.launch("--witness", *flags, volume=volume)
+        assert witness.process.wait(WAIT_SECONDS_MAX) != 0
+        assert "its disk is too small" in witness.log(), witness.log()
     assert set(cluster.status()) == {leader.address}
 
 
@@ -299,10 +313,10 @@ SCENARIOS: dict[str, Callable[[Cluster], None]] = {
     "far_behind": far_behind,
     "waiting_witness": waiting_witness,
     **{f"full_{it}": partial(full_witness, it) for it in ("return", "remove", "replace", "grow", "lose_leader")},
-    "burst_of_large": partial(burst, 128, 8, 15_000_000),
-    "burst_of_many": partial(burst, SMALL_DISK_MIB, 40, 1_000_000),
+    "burst_of_large": partial(burst, 8, 15_000_000),
+    "burst_of_many": partial(burst, 40, 1_000_000),
     "backlog": backlog,
-    "oversized_entry": oversized_entry,
+    "largest_entries": largest_entries,
     "tiny_disk": tiny_disk,
     "held_level": partial(too_old, CSTORE, ["--hold-feature-level=10"]),
     "previous_release": lambda cluster: too_old(os.environ["CSTORE_PREVIOUS"], [], cluster),

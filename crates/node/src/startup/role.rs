@@ -26,9 +26,10 @@ const UNAPPLIED_BYTES: usize = 8 << 20;
 /// It serves a log fetch in batches of half this size, each of which is copied several times.
 const INFLIGHT_BYTES: usize = 2 << 20;
 /// On a smaller disk, the reserve is less than its usual size.
-const DISK_BYTES_MIN: u64 = 512 << 20;
-/// With fewer, the preallocated segments leave too little room for a witness to keep following.
-const DISK_SEGMENTS_MIN: u64 = 8;
+const DISK_BYTES_ADVISED: u64 = 512 << 20;
+/// The largest entry (60 MiB) must leave room for the next segments and the reserve. Otherwise the
+/// witness cannot close that entry's segment, and so can never discard it.
+const DISK_BYTES_MIN: u64 = 128 << 20;
 /// How every release up to level 10 refuses the guard line in a witness's join request.
 const OLDER_LEADER_REFUSAL: &str = "this node at level 0;";
 
@@ -120,14 +121,14 @@ pub(crate) fn check_disk<D: Disk>(disk: &D, config: &NodeConfig) -> Result<(), S
     }
     // Some file systems report no size.
     let total_bytes = disk.space(&config.data_dir).map_or(0, |it| it.total_bytes);
-    let needed_bytes = DISK_SEGMENTS_MIN * config.log_segment_bytes;
-    if (1..needed_bytes).contains(&total_bytes) && recorded_role(disk, &config.data_dir)?.is_none()
+    if (1..DISK_BYTES_MIN).contains(&total_bytes)
+        && recorded_role(disk, &config.data_dir)?.is_none()
     {
         return Err(StartError::InvalidWitness {
             why: "its disk is too small for its WAL; give it at least 1 GiB",
         });
     }
-    if (1..DISK_BYTES_MIN).contains(&total_bytes) {
+    if (1..DISK_BYTES_ADVISED).contains(&total_bytes) {
         let sentence = format!(
             "the witness's disk has only {} MiB, which a burst of writes can fill; give it at \
              least 1 GiB",

@@ -187,13 +187,14 @@ fn a_full_witness_stops_writes_until_the_absent_member_is_removed() {
     let [first, second] = [&configs[0], &configs[1]].map(start_voter);
     // The storage engine still uses the real directory.
     let disk = SimulatedDisk::new(1);
-    disk.limit_capacity(Some(CAPACITY_BYTES));
     let platform = Platform {
         disk: disk.clone(),
         clock: OsClock::new(),
         entropy: Arc::new(OsEntropy),
     };
     let witness = await_vote(Node::start(configs[2].clone(), platform).expect("joins"));
+    // A new witness would refuse so small a disk.
+    disk.limit_capacity(Some(CAPACITY_BYTES));
     kill(&second);
     let mut ids = 0..1_000;
     let what = loop {

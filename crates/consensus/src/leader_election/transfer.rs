@@ -242,7 +242,13 @@ impl Replica {
     pub(crate) fn prepare_to_replace_successor(&mut self) {
         if self.vote.is_none() && self.leader().is_none() {
             let timeouts = self.timeouts();
-            let timer = ElectionTimer::hurried_after_vote(&mut self.random, timeouts);
+            // A witness only offers its log. It need not wait for the outcome, which would take
+            // two round trips on the links that may have made the leader resign.
+            let timer = if self.config.witness {
+                ElectionTimer::hurried(&mut self.random, timeouts)
+            } else {
+                ElectionTimer::hurried_after_vote(&mut self.random, timeouts)
+            };
             self.become_follower_with(self.term, None, timer);
         }
     }

@@ -284,6 +284,8 @@ pub(super) fn stop_each_voter(world: &mut World) -> CheckResult {
     for at in 0..cluster.world.machines.len() {
         // Waiting for a write first lets the promotion of a learner finish.
         cluster.expect_writes(1, "at rest")?;
+        // A voter of higher priority may be taking over.
+        cluster.until("there is no leader at rest", |it| it.leader().is_ok())?;
         let membership = cluster.replica(cluster.leader()?).membership();
         let machines = cluster.world.machines.iter();
         let mut running: Vec<_> = machines.filter_map(|it| it.member()).collect();

@@ -25,7 +25,8 @@ from three_drivers import linearizable_load
 
 OUT_OF_DISK_SPACE = 14031
 DOCUMENT_BYTES = 64 << 10
-SMALL_DISK_MIB = 128
+DISK_MIB_MIN = 256
+SMALL_DISK_MIB = 64
 # Far less than the scenarios write while a member is absent. A witness must keep that log regardless.
 SHORT_LOG = ("--log-retained-mib=1", "--log-retained-entries=100", "--log-segment-kib=256")
 
@@ -151,10 +152,20 @@ def waiting_witness(cluster: Cluster) -> None:
     documents.insert(1)
 
 
+def resize(witness: Member, mib: int) -> None:
+    subprocess.run(["mount", "-o", f"remount,size={mib}m", witness.data.parent], check=True)
+
+
+def add_small_witness(cluster: Cluster, mib: int) -> Member:
+    """Its disk shrinks below the minimum once it has joined, so that it fills quickly."""
+    witness = cluster.add("--witness", volume=cluster.mount(DISK_MIB_MIN))
+    assert f"has only {DISK_MIB_MIN} MiB" in witness.log()
+    resize(witness, mib)
+    return witness
+
+
 def full_witness(remedy: str, cluster: Cluster) -> None:
-    volume = cluster.mount(SMALL_DISK_MIB)
-    leader, absent, witness = cluster.add(), cluster.add(), cluster.add("--witness", volume=volume)
-    assert f"has only {SMALL_DISK_MIB} MiB" in witness.log()
+    leader, absent, witness = cluster.add(), cluster.add(), add_small_witness(cluster, SMALL_DISK_MIB)
     cluster.make_leader(leader)
     documents, absent_id = Documents(cluster.client()), cluster.id_of(absent)
     # With both data members present, the witness discards its log.
@@ -180,7 +191,7 @@ def full_witness(remedy: str, cluster: Cluster) -> None:
             shutil.rmtree(absent.data)
             cluster.restart(absent)
         case "grow":
-            subprocess.run(["mount", "-o", f"remount,size={4 * SMALL_DISK_MIB}m", volume], check=True)
+            resize(witness, 4 * SMALL_DISK_MIB)
         case "lose_leader":
             # No remedy, but the worst case: every acknowledged write must be on the full witness.
             leader.destroy()
@@ -194,9 +205,9 @@ def full_witness(remedy: str, cluster: Cluster) -> None:
     cluster.assert_whole()
 
 
-def burst(writers: int, document_bytes: int, cluster: Cluster) -> None:
+def burst(disk_mib: int, writers: int, document_bytes: int, cluster: Cluster) -> None:
     """The concurrent writes exceed the witness's reserve, and the absent member must still be removable."""
-    leader, absent, _ = cluster.add(), cluster.add(), cluster.add("--witness", volume=cluster.mount(SMALL_DISK_MIB))
+    leader, absent, _ = cluster.add(), cluster.add(), add_small_witness(cluster, disk_mib)
     cluster.make_leader(leader)
     collection = cluster.client().test.large
     absent.kill()
@@ -221,7 +232,7 @@ def burst(writers: int, document_bytes: int, cluster: Cluster) -> None:
 
 def backlog(cluster: Cluster) -> None:
     """A full witness misses several times what its disk holds. It must catch up, and then serve the quorum again."""
-    leader, absent, witness = cluster.add(), cluster.add(), cluster.add("--witness", volume=cluster.mount(SMALL_DISK_MIB))
+    leader, absent, witness = cluster.add(), cluster.add(), add_small_witness(cluster, SMALL_DISK_MIB)
     cluster.make_leader(leader)
     documents = Documents(cluster.client())
     absent.kill()
@@ -242,28 +253,30 @@ def backlog(cluster: Cluster) -> None:
 
 def largest_entries(cluster: Cluster) -> None:
     """Each transaction is one entry of nearly the largest size. The smallest disk must store them, and free their space again."""
-    leader, follower, witness = cluster.add(), cluster.add(), cluster.add("--witness", volume=cluster.mount(SMALL_DISK_MIB))
+    leader, follower, witness = cluster.add(), cluster.add(), cluster.add("--witness", volume=cluster.mount(DISK_MIB_MIN))
     cluster.make_leader(leader)
     client, choices = cluster.client(), random.Random(cluster.seed)
+    client.test.create_collection("large")
     documents = Documents(client)
 
     def commit_large() -> None:
         with client.start_session() as session, session.start_transaction():
-            for _ in range(59):
-                client.test.large.insert_one({"bytes": os.urandom(1 << 20)}, session=session)
+            for kib in [1024] * 59 + [984]:
+                client.test.large.insert_one({"bytes": os.urandom(kib << 10)}, session=session)
 
     def await_witness() -> None:
         committed = cluster.status()[leader.address]["commit_index"]
         wait_for("the witness to follow", lambda: cluster.status()[witness.address]["durable_index"] >= committed, poll_seconds=0.2)
 
     # The small writes vary how full the segments are when a large entry arrives.
-    for _ in range(3):
+    for _ in range(2):
+        commit_large()
         commit_large()
         documents.insert(choices.randrange(1, 20))
         await_witness()
     # A witness that was absent receives them in immediate succession.
     witness.kill()
-    for _ in range(3):
+    for _ in range(5):
         commit_large()
     cluster.restart(witness)
     await_witness()
@@ -276,7 +289,7 @@ def largest_entries(cluster: Cluster) -> None:
 
 def tiny_disk(cluster: Cluster) -> None:
     """Smaller segments do not lower the minimum, because they do not limit the size of an entry."""
-    leader, volume = cluster.add(), cluster.mount(SMALL_DISK_MIB - 1)
+    leader, volume = cluster.add(), cluster.mount(DISK_MIB_MIN - 1)
     for flags in ((), SHORT_LOG):
         witness = cluster.launch("--witness", *flags, volume=volume)
         assert witness.process.wait(WAIT_SECONDS_MAX) != 0
@@ -313,8 +326,8 @@ SCENARIOS: dict[str, Callable[[Cluster], None]] = {
     "far_behind": far_behind,
     "waiting_witness": waiting_witness,
     **{f"full_{it}": partial(full_witness, it) for it in ("return", "remove", "replace", "grow", "lose_leader")},
-    "burst_of_large": partial(burst, 8, 15_000_000),
-    "burst_of_many": partial(burst, 40, 1_000_000),
+    "burst_of_large": partial(burst, 128, 8, 15_000_000),
+    "burst_of_many": partial(burst, SMALL_DISK_MIB, 40, 1_000_000),
     "backlog": backlog,
     "largest_entries": largest_entries,
     "tiny_disk": tiny_disk,

@@ -9,7 +9,7 @@ use consensus::{Membership, NodeId};
 use platform::Disk;
 use state_machine::FEATURE_LEVEL_WITNESS;
 
-use crate::config::{NodeConfig, StartMode};
+use crate::config::{COMMAND_BYTES_MAX, NodeConfig, StartMode};
 use crate::directory::identity::{self, Identity};
 use crate::error::StartError;
 use crate::notices::Part;
@@ -27,9 +27,10 @@ const UNAPPLIED_BYTES: usize = 8 << 20;
 const INFLIGHT_BYTES: usize = 2 << 20;
 /// On a smaller disk, the reserve is less than its usual size.
 const DISK_BYTES_ADVISED: u64 = 512 << 20;
-/// The largest entry (60 MiB) must leave room for the next segments and the reserve. Otherwise the
-/// witness cannot close that entry's segment, and so can never discard it.
-const DISK_BYTES_MIN: u64 = 128 << 20;
+/// The last segment is discarded only once the next entry is stored. So the disk must hold two of
+/// the largest entries, besides the preallocated segments and the reserve.
+const DISK_BYTES_MIN: u64 = 256 << 20;
+const _: () = assert!(DISK_BYTES_MIN >= 4 * COMMAND_BYTES_MAX as u64);
 /// How every release up to level 10 refuses the guard line in a witness's join request.
 const OLDER_LEADER_REFUSAL: &str = "this node at level 0;";
 

@@ -423,9 +423,7 @@ impl Replica {
     /// With leases, a role change does not end this period, because the leader's lease may depend
     /// on it.
     pub(crate) fn hears_leader(&self) -> bool {
-        if self.config.lease_ticks.is_some()
-            && self.leader_heard_ticks < self.config.election_ticks_min
-        {
+        if self.lease_ticks_promised() > 0 {
             return true;
         }
         match &self.role {
@@ -436,6 +434,12 @@ impl Replica {
             }
             Role::PreCandidate(_) | Role::Candidate(_) => false,
         }
+    }
+
+    /// For how many more ticks a leader's lease may depend on this replica.
+    fn lease_ticks_promised(&self) -> u32 {
+        let period = (self.config.lease_ticks).map_or(0, |_| self.config.election_ticks_min);
+        period.saturating_sub(self.leader_heard_ticks)
     }
 
     /// Accepts `from` as the leader of the current term. Returns `false` if the term has another

@@ -242,10 +242,14 @@ impl Replica {
     pub(crate) fn prepare_to_replace_successor(&mut self) {
         if self.vote.is_none() && self.leader().is_none() {
             let timeouts = self.timeouts();
-            // A witness only offers its log. It need not wait for the outcome, which would take
-            // two round trips on the links that may have made the leader resign.
+            // A witness offers its log without waiting for the outcome, which takes two round trips
+            // on the links that may have made the leader resign. With five voters or more, that can
+            // cost a successor that would have won a fetch and another term.
             let timer = if self.config.witness {
-                ElectionTimer::hurried(&mut self.random, timeouts)
+                let mut timer = ElectionTimer::hurried(&mut self.random, timeouts);
+                // Until then it would ignore the request for the log that it offers.
+                timer.extend(self.lease_ticks_promised());
+                timer
             } else {
                 ElectionTimer::hurried_after_vote(&mut self.random, timeouts)
             };

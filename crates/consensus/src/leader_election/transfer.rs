@@ -243,11 +243,11 @@ impl Replica {
         if self.vote.is_none() && self.leader().is_none() {
             let timeouts = self.timeouts();
             // A witness offers its log without waiting for the outcome, which takes two round trips
-            // on the links that may have made the leader resign. With five voters or more, that can
-            // cost a successor that would have won a fetch and another term.
+            // on the links that may have made the leader resign. With five voters or more, the
+            // successor might have won, and the offer then causes a needless fetch and term.
             let timer = if self.config.witness {
                 let mut timer = ElectionTimer::hurried(&mut self.random, timeouts);
-                // Until then it would ignore the request for the log that it offers.
+                // It ignores log requests while a leader's lease may depend on it.
                 timer.extend(self.lease_ticks_promised());
                 timer
             } else {

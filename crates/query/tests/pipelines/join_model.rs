@@ -200,6 +200,33 @@ fn an_indexed_join_plans_only_its_first_query() {
 }
 
 #[test]
+fn a_null_in_an_early_list_does_not_keep_a_join_from_a_sparse_index() {
+    let mut database = chain();
+    let index = doc! { "key": { "k": 1, "_id": -1 }, "name": "k", "sparse": true };
+    database.create_index(raw(&index)).unwrap();
+    let locals = bson!([{ "k": 0 }, { "k": [1, null] }, { "k": 2 }, { "k": 3 }]);
+    let stages = [doc! { "$documents": locals }, lookup("k", "k")];
+    let (rows, work) = measure(&database, pipeline(&stages));
+    let matches = rows.iter().map(|row| row.get_array("j").unwrap().len());
+    assert_eq!(Vec::from_iter(matches), [1; 4]);
+    // Only the list with null needs a scan, and no hash table is built.
+    assert_eq!(work.documents, DOCUMENTS as u64 + 3);
+}
+
+#[test]
+fn a_null_in_a_list_does_not_change_the_order_of_filtered_matches() {
+    let mut database = database(&doc! {}, (0..5).map(|id| doc! { "_id": id }));
+    let index = doc! { "key": { "k": 1, "_id": -1 }, "name": "k", "sparse": true };
+    database.create_index(raw(&index)).unwrap();
+    let locals = [doc! { "k": 0 }, doc! { "k": [1, null] }];
+    for join in joins("things", "k") {
+        let each = locals.chunks(1).flat_map(|it| joined(&database, it, &join));
+        let each: Vec<_> = each.collect();
+        assert!(joined(&database, &locals, &join) == each, "{join:?}");
+    }
+}
+
+#[test]
 fn a_sub_pipeline_is_parsed_and_planned_once_even_if_it_is_nested() {
     let mut database = chain();
     database

@@ -232,7 +232,7 @@ fn has_null(values: &[RawBsonRef<'_>]) -> bool {
 
 impl GraphLookup {
     fn connected_to(&self, values: &[RawBsonRef<'_>]) -> Result<DocumentStream, DocumentError> {
-        let query = || (self.stages(values), self.context.clone());
+        let query = |values: &[RawBsonRef<'_>]| (self.stages(values), self.context.clone());
         if !has_null(values)
             && let Some(rows) = self.index.matches(&self.from, values, query)?
         {

@@ -44,27 +44,25 @@ impl JoinIndex {
     }
 
     /// The documents whose field equals one of `values`, or `None` if the caller has to run its
-    /// query, whose pipeline and context `query` builds.
+    /// query. `query` builds the pipeline and context of such a query for the values that it gets.
     pub fn matches(
         &self,
         from: &ForeignCollection,
         values: &[RawBsonRef<'_>],
-        query: impl FnOnce() -> (RawArrayBuf, Context),
+        query: impl FnOnce(&[RawBsonRef<'_>]) -> (RawArrayBuf, Context),
     ) -> Result<Option<DocumentStream>, DocumentError> {
         if values.iter().any(has_operator) {
             return Ok(None);
         }
         if self.index.get().is_none() {
-            // The query plan for null or for an empty list is not representative of other values,
-            // so such a lookup is not used to choose the index.
+            // The query plan for null or for an empty list is not representative of other values:
+            // null rules out a sparse index, for example. So only the other values choose the index.
             let is_null = |it: &RawBsonRef| matches!(it, RawBsonRef::Null | RawBsonRef::Undefined);
-            if values.is_empty()
-                || values.iter().all(is_null)
-                || !self.has_searched.swap(true, Ordering::Relaxed)
-            {
+            let sample: Vec<_> = values.iter().copied().filter(|it| !is_null(it)).collect();
+            if sample.is_empty() || !self.has_searched.swap(true, Ordering::Relaxed) {
                 return Ok(None);
             }
-            let (pipeline, context) = query();
+            let (pipeline, context) = query(&sample);
             let index = from.equality_index(&JoinQuery {
                 field: &self.field,
                 pipeline: &pipeline,

@@ -416,9 +416,9 @@ impl Lookup {
         let (Some(index), definition) = (&self.index, &self.definition) else {
             return Ok(None);
         };
-        let query = || {
+        let query = |values: &[RawBsonRef<'_>]| {
             (
-                definition.stages(&definition.pipeline, &arguments.local()),
+                definition.stages(&definition.pipeline, values),
                 definition.context_of(arguments),
             )
         };

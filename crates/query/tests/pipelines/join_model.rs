@@ -214,11 +214,35 @@ fn a_null_in_an_early_list_does_not_keep_a_join_from_a_sparse_index() {
 }
 
 #[test]
+fn lists_with_null_share_a_hash_table_if_null_rules_out_the_index() {
+    for mut index in [
+        doc! { "key": { "k": 1 }, "sparse": true },
+        doc! { "key": { "k": 1 }, "partialFilterExpression": { "k": { "$gte": 0 } } },
+        doc! { "key": { "$**": 1 } },
+    ] {
+        let mut database = chain();
+        index.insert("name", "k");
+        database.create_index(raw(&index)).unwrap();
+        let locals = Vec::from_iter((0..50).map(|k| doc! { "k": [k, null] }));
+        let stages = [doc! { "$documents": locals }, lookup("k", "k")];
+        let (rows, work) = measure(&database, pipeline(&stages));
+        let matches = rows.iter().map(|row| row.get_array("j").unwrap().len());
+        assert_eq!(Vec::from_iter(matches), [1; 50], "{index}");
+        // Two queries precede the table.
+        assert_eq!(work.documents, 3 * DOCUMENTS as u64, "{index}");
+    }
+}
+
+#[test]
 fn a_null_in_a_list_does_not_change_the_order_of_filtered_matches() {
-    let mut database = database(&doc! {}, (0..5).map(|id| doc! { "_id": id }));
+    let foreign = (0..5).map(|id| doc! { "_id": id });
+    let foreign = foreign.chain((5..8).map(|id| doc! { "_id": id, "k": 2 }));
+    let mut database = database(&doc! {}, foreign);
     let index = doc! { "key": { "k": 1, "_id": -1 }, "name": "k", "sparse": true };
     database.create_index(raw(&index)).unwrap();
-    let locals = [doc! { "k": 0 }, doc! { "k": [1, null] }];
+    let values = bson!([0, [1, null], [3, null], [2, null], 2, null]);
+    let values = values.as_array().unwrap().iter();
+    let locals = Vec::from_iter(values.map(|k| doc! { "k": k }));
     for join in joins("things", "k") {
         let each = locals.chunks(1).flat_map(|it| joined(&database, it, &join));
         let each: Vec<_> = each.collect();

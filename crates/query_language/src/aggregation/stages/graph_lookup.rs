@@ -12,7 +12,7 @@ use document::raw::{self, DocumentWriter};
 use document::{DocumentError, ErrorKind};
 
 use super::join::{self, Matcher};
-use super::join_index::JoinIndex;
+use super::join_index::{JoinIndex, has_null};
 use super::matching;
 use super::options::Options;
 use super::other_collections::{ForeignCollection, write_any_of};
@@ -223,11 +223,6 @@ impl Search {
         }
         self.share.require(self.bytes)
     }
-}
-
-fn has_null(values: &[RawBsonRef<'_>]) -> bool {
-    let is_null = |it: &RawBsonRef| matches!(it, RawBsonRef::Null | RawBsonRef::Undefined);
-    values.iter().any(is_null)
 }
 
 impl GraphLookup {

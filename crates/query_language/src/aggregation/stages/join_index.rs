@@ -25,8 +25,10 @@ pub(super) struct JoinIndex {
     field: Path,
     /// See [`JoinQuery::is_plain`].
     is_plain: bool,
-    has_searched: AtomicBool,
-    index: OnceLock<Option<Arc<dyn EqualityIndex>>>,
+    usual: Choice,
+    /// For the lists with null that `usual` does not serve. Null can rule out an index of the
+    /// collection, so each of them could otherwise need a collection scan.
+    with_null: Choice,
 }
 
 impl JoinIndex {
@@ -34,8 +36,8 @@ impl JoinIndex {
         JoinIndex {
             field: Path::parse(field),
             is_plain,
-            has_searched: AtomicBool::new(false),
-            index: OnceLock::new(),
+            usual: Choice::default(),
+            with_null: Choice::default(),
         }
     }
 
@@ -44,38 +46,76 @@ impl JoinIndex {
     }
 
     /// The documents whose field equals one of `values`, or `None` if the caller has to run its
-    /// query. `query` builds the pipeline and context of such a query for the values that it gets.
+    /// query. `query` builds that query's pipeline and context for a given list of values.
     pub fn matches(
         &self,
         from: &ForeignCollection,
         values: &[RawBsonRef<'_>],
-        query: impl FnOnce(&[RawBsonRef<'_>]) -> (RawArrayBuf, Context),
+        query: impl Fn(&[RawBsonRef<'_>]) -> (RawArrayBuf, Context),
     ) -> Result<Option<DocumentStream>, DocumentError> {
         if values.iter().any(has_operator) {
             return Ok(None);
         }
-        if self.index.get().is_none() {
-            // The query plan for null or for an empty list is not representative of other values:
-            // null rules out a sparse index, for example. So only the other values choose the index.
-            let is_null = |it: &RawBsonRef| matches!(it, RawBsonRef::Null | RawBsonRef::Undefined);
-            let sample: Vec<_> = values.iter().copied().filter(|it| !is_null(it)).collect();
-            if sample.is_empty() || !self.has_searched.swap(true, Ordering::Relaxed) {
-                return Ok(None);
-            }
-            let (pipeline, context) = query(&sample);
-            let index = from.equality_index(&JoinQuery {
+        let choose = |sample: &[RawBsonRef<'_>]| {
+            let (pipeline, context) = query(sample);
+            from.equality_index(&JoinQuery {
                 field: &self.field,
                 pipeline: &pipeline,
                 is_plain: self.is_plain,
                 context: &context,
-            })?;
+            })
+        };
+        // The query plan for null or for an empty list is not representative of other values.
+        let others = || values.iter().copied().filter(|it| !is_null(it));
+        let is_sample = others().next().is_some();
+        if is_sample {
+            self.usual.make(|| choose(&Vec::from_iter(others())))?;
+        }
+        let found = self.usual.matches(values)?;
+        if found.is_some() || !has_null(values) || self.usual.index.get().is_none() {
+            return Ok(found);
+        }
+        if is_sample {
+            self.with_null.make(|| choose(values))?;
+        }
+        self.with_null.matches(values)
+    }
+}
+
+/// The index for one kind of lookup, once it is chosen.
+#[derive(Debug, Default)]
+struct Choice {
+    has_searched: AtomicBool,
+    index: OnceLock<Option<Arc<dyn EqualityIndex>>>,
+}
+
+impl Choice {
+    /// Calls `choose` at the second lookup.
+    fn make(
+        &self,
+        choose: impl FnOnce() -> Result<Option<Arc<dyn EqualityIndex>>, DocumentError>,
+    ) -> Result<(), DocumentError> {
+        if self.index.get().is_none() && self.has_searched.swap(true, Ordering::Relaxed) {
+            let index = choose()?;
             self.index.get_or_init(|| index);
         }
+        Ok(())
+    }
+
+    fn matches(&self, values: &[RawBsonRef<'_>]) -> Result<Option<DocumentStream>, DocumentError> {
         match self.index.get() {
             Some(Some(index)) => Arc::clone(index).matches(values),
             _ => Ok(None),
         }
     }
+}
+
+fn is_null(value: &RawBsonRef<'_>) -> bool {
+    matches!(value, RawBsonRef::Null | RawBsonRef::Undefined)
+}
+
+pub(super) fn has_null(values: &[RawBsonRef<'_>]) -> bool {
+    values.iter().any(is_null)
 }
 
 /// Whether the value is a document whose first field starts with `$`. The query rejects such a

@@ -11,7 +11,7 @@ use document::{DocumentError, display};
 use super::join::{self, Matcher};
 use super::join_arguments::Arguments;
 use super::join_cache::{Cached, JoinCache, Replay};
-use super::join_index::{Correlation, JoinIndex};
+use super::join_index::{Correlation, JoinIndex, has_null};
 use super::options::Options;
 use super::other_collections::{ForeignCollection, write_any_of};
 use super::prepared_pipeline::{PreparedPipeline, Run};
@@ -417,8 +417,13 @@ impl Lookup {
             return Ok(None);
         };
         let query = |values: &[RawBsonRef<'_>]| {
+            // No probe serves null. A filter on the matches may still let its query use an index.
+            let pipeline = match has_null(values) {
+                true => definition.planned(),
+                false => &definition.pipeline,
+            };
             (
-                definition.stages(&definition.pipeline, values),
+                definition.stages(pipeline, values),
                 definition.context_of(arguments),
             )
         };

@@ -17,10 +17,12 @@ def full_witness(cluster: Cluster) -> None:
     first, second, witness = cluster.members
     cluster.sh('cstore member remove 3 --uri "$ADMIN"')
     witness.wipe()
-    with memory_disk(Path("small"), 100):
+    with memory_disk(Path("small"), 256):
         witness.start(witness=True, data_dir="small/data", backup_to=None, backup_key_file=None)
         cluster.sh(f'cstore member add {witness.peer} --witness --uri "$ADMIN"', "3 voters (including 1 witness)")
         witness.wait_until_ready()
+        # Less than a new witness accepts, so that the disk fills quickly.
+        leave_free(Path("small"), 90)
 
         def write() -> str:
             update = {"q": {"_id": 0}, "u": {"data": os.urandom(_MIB)}, "upsert": True}

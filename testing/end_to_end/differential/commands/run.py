@@ -36,7 +36,7 @@ _MOVING_DATA = {"aggregate", "renameCollection"}
 # Fields that differ between any two servers, and texts, which the family `errors` compares.
 _VOLATILE = {"uuid", "userId", "processId", "counter", "connectionId", "localTime", "errmsg"}
 _CURSOR_IDS = {"id", "cursorsKilled", "cursorsNotFound"}
-_UNORDERED = {"roles", "inheritedRoles", "actions", "values", "users"}
+_UNORDERED = {"roles", "inheritedRoles", "actions", "values", "users", "apiVersionErrors"}
 # The values that are compared even in a form marked `types`. The only fields of compact's reply are sizes of files.
 _EXACT = {
     "validate": {"ns", "valid", "repaired", "nrecords", "nIndexes", "nInvalidDocuments", "keysPerIndex", "indexDetails", "errors"}

@@ -209,7 +209,7 @@ fn a_null_in_an_early_list_does_not_keep_a_join_from_a_sparse_index() {
     let (rows, work) = measure(&database, pipeline(&stages));
     let matches = rows.iter().map(|row| row.get_array("j").unwrap().len());
     assert_eq!(Vec::from_iter(matches), [1; 4]);
-    // Only the list with null needs a scan, and no hash table is built.
+    // The list with null needs a scan. The other lookups fetch their match through the index.
     assert_eq!(work.documents, DOCUMENTS as u64 + 3);
 }
 
@@ -228,9 +228,46 @@ fn lists_with_null_share_a_hash_table_if_null_rules_out_the_index() {
         let (rows, work) = measure(&database, pipeline(&stages));
         let matches = rows.iter().map(|row| row.get_array("j").unwrap().len());
         assert_eq!(Vec::from_iter(matches), [1; 50], "{index}");
-        // Two queries precede the table.
-        assert_eq!(work.documents, 3 * DOCUMENTS as u64, "{index}");
+        // One query precedes the table.
+        assert_eq!(work.documents, 2 * DOCUMENTS as u64, "{index}");
     }
+}
+
+/// The work of a join on the sparse index of `k`, in which `$$v` differs between the `locals`.
+fn work_with_variable(mut database: Database, locals: Vec<Document>, stage: Document) -> Work {
+    let index = doc! { "key": { "k": 1 }, "name": "k", "sparse": true };
+    database.create_index(raw(&index)).unwrap();
+    let join = doc! {
+        "from": "things", "localField": "k", "foreignField": "k", "as": "j",
+        "let": { "v": "$v" }, "pipeline": [stage],
+    };
+    let stages = [doc! { "$documents": locals }, doc! { "$lookup": join }];
+    measure(&database, pipeline(&stages)).1
+}
+
+#[test]
+fn inputs_without_the_field_use_the_hash_table_of_a_list_with_null() {
+    let mut locals = vec![doc! { "k": 0, "v": 0 }, doc! { "k": [1, null], "v": 1 }];
+    locals.extend((2..50).map(|v| doc! { "v": v }));
+    let work = work_with_variable(chain(), locals, doc! { "$set": { "v": "$$v" } });
+    assert_eq!(work.documents, 1 + DOCUMENTS as u64);
+}
+
+#[test]
+fn a_later_list_with_null_does_not_keep_a_join_from_the_index_on_a_variable() {
+    let documents = (0..DOCUMENTS).map(|id| doc! { "_id": id, "x": id });
+    let mut database = database(&doc! {}, documents);
+    let index = doc! { "key": { "x": 1 }, "name": "x" };
+    database.create_index(raw(&index)).unwrap();
+    let mut locals = Vec::from_iter((0..2).map(|k| doc! { "k": k, "v": k }));
+    // No index serves a comparison with an array, so these two need a scan each.
+    locals.extend((2..4).map(|k| doc! { "k": [k, null], "v": [k] }));
+    locals.extend((4..50).map(|v| doc! { "v": v }));
+    let stage = doc! { "$match": { "$expr": { "$eq": ["$x", "$$v"] } } };
+    let work = work_with_variable(database, locals, stage);
+    // The other inputs without the field have a query each, which fetches one document.
+    assert!(work.plans.len() >= 48, "{work:?}");
+    assert!(work.documents <= 2 * DOCUMENTS as u64 + 48, "{work:?}");
 }
 
 #[test]

@@ -25,10 +25,8 @@ pub(super) struct JoinIndex {
     field: Path,
     /// See [`JoinQuery::is_plain`].
     is_plain: bool,
-    usual: Choice,
-    /// For the lists with null that `usual` does not serve. Null can rule out an index of the
-    /// collection, so each of them could otherwise need a collection scan.
-    with_null: Choice,
+    has_searched: AtomicBool,
+    indexes: OnceLock<Indexes>,
 }
 
 impl JoinIndex {
@@ -36,8 +34,8 @@ impl JoinIndex {
         JoinIndex {
             field: Path::parse(field),
             is_plain,
-            usual: Choice::default(),
-            with_null: Choice::default(),
+            has_searched: AtomicBool::new(false),
+            indexes: OnceLock::new(),
         }
     }
 
@@ -56,56 +54,58 @@ impl JoinIndex {
         if values.iter().any(has_operator) {
             return Ok(None);
         }
-        let choose = |sample: &[RawBsonRef<'_>]| {
-            let (pipeline, context) = query(sample);
-            from.equality_index(&JoinQuery {
-                field: &self.field,
-                pipeline: &pipeline,
-                is_plain: self.is_plain,
-                context: &context,
-            })
-        };
-        // The query plan for null or for an empty list is not representative of other values.
-        let others = || values.iter().copied().filter(|it| !is_null(it));
-        let is_sample = others().next().is_some();
-        if is_sample {
-            self.usual.make(|| choose(&Vec::from_iter(others())))?;
+        if self.indexes.get().is_none() {
+            // The query plan for null or for an empty list is not representative of other values.
+            if values.iter().all(is_null) || !self.has_searched.swap(true, Ordering::Relaxed) {
+                return Ok(None);
+            }
+            let indexes = Indexes::choose(values, |sample| {
+                let (pipeline, context) = query(sample);
+                from.equality_index(&JoinQuery {
+                    field: &self.field,
+                    pipeline: &pipeline,
+                    is_plain: self.is_plain,
+                    context: &context,
+                })
+            })?;
+            self.indexes.get_or_init(|| indexes);
         }
-        let found = self.usual.matches(values)?;
-        if found.is_some() || !has_null(values) || self.usual.index.get().is_none() {
-            return Ok(found);
-        }
-        if is_sample {
-            self.with_null.make(|| choose(values))?;
-        }
-        self.with_null.matches(values)
+        self.indexes.get().map_or(Ok(None), |it| it.matches(values))
     }
 }
 
-/// The index for one kind of lookup, once it is chosen.
-#[derive(Debug, Default)]
-struct Choice {
-    has_searched: AtomicBool,
-    index: OnceLock<Option<Arc<dyn EqualityIndex>>>,
+/// What one sample lookup has chosen for the whole join.
+#[derive(Debug)]
+struct Indexes {
+    usual: Option<Arc<dyn EqualityIndex>>,
+    /// For the lookups with null that `usual` does not serve, if the sample was one. Null can rule
+    /// out an index of the collection, so each of them could otherwise need a collection scan.
+    with_null: Option<Arc<dyn EqualityIndex>>,
 }
 
-impl Choice {
-    /// Calls `choose` at the second lookup.
-    fn make(
-        &self,
-        choose: impl FnOnce() -> Result<Option<Arc<dyn EqualityIndex>>, DocumentError>,
-    ) -> Result<(), DocumentError> {
-        if self.index.get().is_none() && self.has_searched.swap(true, Ordering::Relaxed) {
-            let index = choose()?;
-            self.index.get_or_init(|| index);
+impl Indexes {
+    fn choose(
+        sample: &[RawBsonRef<'_>],
+        index_for: impl Fn(&[RawBsonRef<'_>]) -> Result<Option<Arc<dyn EqualityIndex>>, DocumentError>,
+    ) -> Result<Indexes, DocumentError> {
+        let others = Vec::from_iter(sample.iter().copied().filter(|it| !is_null(it)));
+        let mut indexes = Indexes {
+            usual: index_for(&others)?,
+            with_null: None,
+        };
+        if has_null(sample) && indexes.matches(sample)?.is_none() {
+            indexes.with_null = index_for(sample)?;
         }
-        Ok(())
+        Ok(indexes)
     }
 
     fn matches(&self, values: &[RawBsonRef<'_>]) -> Result<Option<DocumentStream>, DocumentError> {
-        match self.index.get() {
-            Some(Some(index)) => Arc::clone(index).matches(values),
-            _ => Ok(None),
+        let search = |index: &Option<Arc<dyn EqualityIndex>>| {
+            index.clone().map_or(Ok(None), |it| it.matches(values))
+        };
+        match search(&self.usual)? {
+            None if has_null(values) => search(&self.with_null),
+            found => Ok(found),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Property: a join that uses a hash table, index probes or cached matches returns the same rows,
-//! in the same order, as running one query for each input document.
+//! in the same order, as running one query for each input document. If the index is sparse, that
+//! query may be one that scans the collection, as in MongoDB's joins.
 
 use bson::{Bson, Document, bson, doc};
 use proptest::prelude::*;
@@ -123,6 +124,13 @@ proptest! {
         }
         let mut database = database(&options, numbered(&foreign));
         create(&mut database, "view", &view);
+        let locals = [&locals[..], &locals[..]].concat();
+        let queried = |database: &Database| {
+            let each = |join: &Vec<_>| Vec::from_iter(locals.chunks(1).map(|it| joined(database, it, join)));
+            Vec::from_iter(joins("view", field).iter().map(each))
+        };
+        let is_sparse = index.as_ref().is_some_and(|it| it.2.contains_key("sparse"));
+        let scanned = is_sparse.then(|| queried(&database));
         if let Some((sign, is_compound, options)) = index.filter(|_| field != "_id") {
             let mut key = doc! { field: sign };
             if is_compound {
@@ -133,10 +141,15 @@ proptest! {
             // With duplicate keys the case runs without the index.
             database.create_index(raw(&index)).ok();
         }
-        let locals = [&locals[..], &locals[..]].concat();
-        for (join, plain) in joins("things", field).iter().zip(joins("view", field)) {
-            let each = locals.chunks(1).flat_map(|local| joined(&database, local, &plain));
-            prop_assert!(joined(&database, &locals, join) == each.collect::<Vec<_>>(), "{:?}", join);
+        let planned = queried(&database);
+        let expected = planned.iter().zip(scanned.as_ref().unwrap_or(&planned));
+        for (join, (planned, scanned)) in joins("things", field).iter().zip(expected) {
+            let mut rows = joined(&database, &locals, join).into_iter();
+            for (planned, scanned) in planned.iter().zip(scanned) {
+                let found = Vec::from_iter(rows.by_ref().take(planned.len()));
+                prop_assert!(found == *planned || found == *scanned, "{:?}", join);
+            }
+            prop_assert!(rows.next().is_none(), "{:?}", join);
         }
     }
 }
@@ -199,91 +212,98 @@ fn an_indexed_join_plans_only_its_first_query() {
     );
 }
 
+/// The expected order is that of MongoDB 8.0.
 #[test]
-fn a_null_in_an_early_list_does_not_keep_a_join_from_a_sparse_index() {
-    let mut database = chain();
+fn a_join_that_cannot_use_a_sparse_index_returns_the_order_of_the_collection() {
+    let mut database = database(&doc! {}, (0..4).map(|id| doc! { "_id": id, "k": 2 }));
     let index = doc! { "key": { "k": 1, "_id": -1 }, "name": "k", "sparse": true };
     database.create_index(raw(&index)).unwrap();
-    let locals = bson!([{ "k": 0 }, { "k": [1, null] }, { "k": 2 }, { "k": 3 }]);
-    let stages = [doc! { "$documents": locals }, lookup("k", "k")];
-    let (rows, work) = measure(&database, pipeline(&stages));
-    let matches = rows.iter().map(|row| row.get_array("j").unwrap().len());
-    assert_eq!(Vec::from_iter(matches), [1; 4]);
-    // The list with null needs a scan. The other lookups fetch their match through the index.
-    assert_eq!(work.documents, DOCUMENTS as u64 + 3);
+    let stages = [
+        doc! { "$documents": [{ "k": 0 }, { "k": [1, null] }, { "k": 2 }] },
+        lookup("k", "k"),
+        doc! { "$project": { "ids": "$j._id" } },
+    ];
+    let (rows, _) = measure(&database, pipeline(&stages));
+    assert_eq!(rows[2], doc! { "ids": [0, 1, 2, 3] });
 }
 
 #[test]
-fn lists_with_null_share_a_hash_table_if_null_rules_out_the_index() {
+fn a_list_with_null_that_rules_out_the_index_gives_all_later_inputs_a_hash_table() {
     for mut index in [
         doc! { "key": { "k": 1 }, "sparse": true },
         doc! { "key": { "k": 1 }, "partialFilterExpression": { "k": { "$gte": 0 } } },
         doc! { "key": { "$**": 1 } },
     ] {
-        let mut database = chain();
+        let documents = (1..DOCUMENTS).map(|id| doc! { "_id": id, "k": id - 100 });
+        let mut database = database(&doc! {}, documents.chain([doc! { "_id": 0 }]));
         index.insert("name", "k");
         database.create_index(raw(&index)).unwrap();
-        let locals = Vec::from_iter((0..50).map(|k| doc! { "k": [k, null] }));
-        let stages = [doc! { "$documents": locals }, lookup("k", "k")];
+        let mut locals = vec![doc! { "k": 0 }, doc! { "k": [1000, null] }];
+        for v in 1..20 {
+            locals.extend([
+                doc! { "v": v },
+                doc! { "k": -v },
+                doc! { "k": [1000 + v, null] },
+            ]);
+        }
+        let join = doc! {
+            "from": "things", "localField": "k", "foreignField": "k", "as": "j",
+            "let": { "v": "$v" }, "pipeline": [{ "$set": { "v": "$$v" } }],
+        };
+        let stages = [doc! { "$documents": locals }, doc! { "$lookup": join }];
         let (rows, work) = measure(&database, pipeline(&stages));
         let matches = rows.iter().map(|row| row.get_array("j").unwrap().len());
-        assert_eq!(Vec::from_iter(matches), [1; 50], "{index}");
-        // One query precedes the table.
-        assert_eq!(work.documents, 2 * DOCUMENTS as u64, "{index}");
+        assert_eq!(Vec::from_iter(matches), [1; 59], "{index}");
+        assert_eq!(work.documents, 1 + DOCUMENTS as u64, "{index}");
     }
 }
 
-/// The work of a join on the sparse index of `k`, in which `$$v` differs between the `locals`.
-fn work_with_variable(mut database: Database, locals: Vec<Document>, stage: Document) -> Work {
-    let index = doc! { "key": { "k": 1 }, "name": "k", "sparse": true };
-    database.create_index(raw(&index)).unwrap();
-    let join = doc! {
-        "from": "things", "localField": "k", "foreignField": "k", "as": "j",
-        "let": { "v": "$v" }, "pipeline": [stage],
-    };
-    let stages = [doc! { "$documents": locals }, doc! { "$lookup": join }];
-    measure(&database, pipeline(&stages)).1
-}
-
-#[test]
-fn inputs_without_the_field_use_the_hash_table_of_a_list_with_null() {
-    let mut locals = vec![doc! { "k": 0, "v": 0 }, doc! { "k": [1, null], "v": 1 }];
-    locals.extend((2..50).map(|v| doc! { "v": v }));
-    let work = work_with_variable(chain(), locals, doc! { "$set": { "v": "$$v" } });
-    assert_eq!(work.documents, 1 + DOCUMENTS as u64);
-}
-
-#[test]
-fn a_later_list_with_null_does_not_keep_a_join_from_the_index_on_a_variable() {
-    let documents = (0..DOCUMENTS).map(|id| doc! { "_id": id, "x": id });
+/// Joins 20 inputs with 50 matches each, in a collection that has `index`, and filters the matches
+/// by `condition` on `m`. Returns the number of rows, and that of the keys and documents read.
+fn filtered_join(mut index: Document, condition: Bson) -> (usize, u64) {
+    let documents = (0..1000).map(|id| doc! { "_id": id, "k": format!("{}", id % 20), "m": id });
     let mut database = database(&doc! {}, documents);
-    let index = doc! { "key": { "x": 1 }, "name": "x" };
+    index.insert("name", "index");
     database.create_index(raw(&index)).unwrap();
-    let mut locals = Vec::from_iter((0..2).map(|k| doc! { "k": k, "v": k }));
-    // No index serves a comparison with an array, so these two need a scan each.
-    locals.extend((2..4).map(|k| doc! { "k": [k, null], "v": [k] }));
-    locals.extend((4..50).map(|v| doc! { "v": v }));
-    let stage = doc! { "$match": { "$expr": { "$eq": ["$x", "$$v"] } } };
-    let work = work_with_variable(database, locals, stage);
-    // The other inputs without the field have a query each, which fetches one document.
-    assert!(work.plans.len() >= 48, "{work:?}");
-    assert!(work.documents <= 2 * DOCUMENTS as u64 + 48, "{work:?}");
+    let locals = (0..20).map(|k| doc! { "k": [format!("{k}"), null] });
+    let stages = [
+        doc! { "$documents": Vec::from_iter(locals) },
+        lookup("k", "k"),
+        doc! { "$unwind": "$j" },
+        doc! { "$match": { "j.m": condition } },
+    ];
+    let (rows, work) = measure(&database, pipeline(&stages));
+    (rows.len(), work.keys + work.documents)
 }
 
 #[test]
-fn a_null_in_a_list_does_not_change_the_order_of_filtered_matches() {
-    let foreign = (0..5).map(|id| doc! { "_id": id });
-    let foreign = foreign.chain((5..8).map(|id| doc! { "_id": id, "k": 2 }));
-    let mut database = database(&doc! {}, foreign);
-    let index = doc! { "key": { "k": 1, "_id": -1 }, "name": "k", "sparse": true };
-    database.create_index(raw(&index)).unwrap();
-    let values = bson!([0, [1, null], [3, null], [2, null], 2, null]);
-    let values = values.as_array().unwrap().iter();
-    let locals = Vec::from_iter(values.map(|k| doc! { "k": k }));
-    for join in joins("things", "k") {
-        let each = locals.chunks(1).flat_map(|it| joined(&database, it, &join));
-        let each: Vec<_> = each.collect();
-        assert!(joined(&database, &locals, &join) == each, "{join:?}");
+fn a_filter_on_the_matches_narrows_the_scan_of_a_compound_index() {
+    let (rows, read) = filtered_join(doc! { "key": { "k": 1, "m": 1 } }, bson!({ "$lt": 20 }));
+    assert!(rows == 20 && read < 200, "{rows} {read}");
+}
+
+#[test]
+fn a_filter_on_the_matches_never_costs_a_long_scan_for_each_input() {
+    let (forward, backward) = (doc! { "k": 1, "m": 1 }, doc! { "m": 1, "k": 1 });
+    let list = Vec::from_iter(0..900);
+    for index in [
+        doc! { "key": &forward, "partialFilterExpression": { "k": { "$gte": "" } } },
+        doc! { "key": &forward, "sparse": true },
+        doc! { "key": &forward, "hidden": true },
+        doc! { "key": &forward, "collation": case_insensitive() },
+        doc! { "key": { "k": "hashed", "m": 1 } },
+        doc! { "key": &backward },
+        doc! { "key": &backward, "sparse": true },
+    ] {
+        for condition in [
+            bson!({ "$lt": 900 }),
+            bson!({ "$not": { "$gte": 900 } }),
+            bson!({ "$in": &list }),
+        ] {
+            let (rows, read) = filtered_join(index.clone(), condition);
+            // The first query, which can read a key for each document, and the hash table.
+            assert!(rows == 900 && read <= 3000, "{index}: {rows} {read}");
+        }
     }
 }
 

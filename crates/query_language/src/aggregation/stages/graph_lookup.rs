@@ -12,7 +12,7 @@ use document::raw::{self, DocumentWriter};
 use document::{DocumentError, ErrorKind};
 
 use super::join::{self, Matcher};
-use super::join_index::{JoinIndex, has_null};
+use super::join_index::JoinIndex;
 use super::matching;
 use super::options::Options;
 use super::other_collections::{ForeignCollection, write_any_of};
@@ -225,9 +225,14 @@ impl Search {
     }
 }
 
+fn has_null(values: &[RawBsonRef<'_>]) -> bool {
+    let is_null = |it: &RawBsonRef| matches!(it, RawBsonRef::Null | RawBsonRef::Undefined);
+    values.iter().any(is_null)
+}
+
 impl GraphLookup {
     fn connected_to(&self, values: &[RawBsonRef<'_>]) -> Result<DocumentStream, DocumentError> {
-        let query = |values: &[RawBsonRef<'_>]| (self.stages(values), self.context.clone());
+        let query = || (self.stages(values), self.context.clone());
         if !has_null(values)
             && let Some(rows) = self.index.matches(&self.from, values, query)?
         {

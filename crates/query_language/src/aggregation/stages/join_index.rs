@@ -26,7 +26,7 @@ pub(super) struct JoinIndex {
     /// See [`JoinQuery::is_plain`].
     is_plain: bool,
     has_searched: AtomicBool,
-    indexes: OnceLock<Indexes>,
+    index: OnceLock<Option<Arc<dyn EqualityIndex>>>,
 }
 
 impl JoinIndex {
@@ -35,7 +35,7 @@ impl JoinIndex {
             field: Path::parse(field),
             is_plain,
             has_searched: AtomicBool::new(false),
-            indexes: OnceLock::new(),
+            index: OnceLock::new(),
         }
     }
 
@@ -44,78 +44,40 @@ impl JoinIndex {
     }
 
     /// The documents whose field equals one of `values`, or `None` if the caller has to run its
-    /// query. `query` builds that query's pipeline and context for a given list of values.
+    /// query, whose pipeline and context `query` builds.
     pub fn matches(
         &self,
         from: &ForeignCollection,
         values: &[RawBsonRef<'_>],
-        query: impl Fn(&[RawBsonRef<'_>]) -> (RawArrayBuf, Context),
+        query: impl FnOnce() -> (RawArrayBuf, Context),
     ) -> Result<Option<DocumentStream>, DocumentError> {
         if values.iter().any(has_operator) {
             return Ok(None);
         }
-        if self.indexes.get().is_none() {
-            // The query plan for null or for an empty list is not representative of other values.
-            if values.iter().all(is_null) || !self.has_searched.swap(true, Ordering::Relaxed) {
+        if self.index.get().is_none() {
+            // The query plan for null or for an empty list is not representative of other values,
+            // so such a lookup is not used to choose the index.
+            let is_null = |it: &RawBsonRef| matches!(it, RawBsonRef::Null | RawBsonRef::Undefined);
+            if values.is_empty()
+                || values.iter().all(is_null)
+                || !self.has_searched.swap(true, Ordering::Relaxed)
+            {
                 return Ok(None);
             }
-            let indexes = Indexes::choose(values, |sample| {
-                let (pipeline, context) = query(sample);
-                from.equality_index(&JoinQuery {
-                    field: &self.field,
-                    pipeline: &pipeline,
-                    is_plain: self.is_plain,
-                    context: &context,
-                })
+            let (pipeline, context) = query();
+            let index = from.equality_index(&JoinQuery {
+                field: &self.field,
+                pipeline: &pipeline,
+                is_plain: self.is_plain,
+                context: &context,
             })?;
-            self.indexes.get_or_init(|| indexes);
+            self.index.get_or_init(|| index);
         }
-        self.indexes.get().map_or(Ok(None), |it| it.matches(values))
-    }
-}
-
-/// What one sample lookup has chosen for the whole join.
-#[derive(Debug)]
-struct Indexes {
-    usual: Option<Arc<dyn EqualityIndex>>,
-    /// For the lookups with null that `usual` does not serve, if the sample was one. Null can rule
-    /// out an index of the collection, so each of them could otherwise need a collection scan.
-    with_null: Option<Arc<dyn EqualityIndex>>,
-}
-
-impl Indexes {
-    fn choose(
-        sample: &[RawBsonRef<'_>],
-        index_for: impl Fn(&[RawBsonRef<'_>]) -> Result<Option<Arc<dyn EqualityIndex>>, DocumentError>,
-    ) -> Result<Indexes, DocumentError> {
-        let others = Vec::from_iter(sample.iter().copied().filter(|it| !is_null(it)));
-        let mut indexes = Indexes {
-            usual: index_for(&others)?,
-            with_null: None,
-        };
-        if has_null(sample) && indexes.matches(sample)?.is_none() {
-            indexes.with_null = index_for(sample)?;
-        }
-        Ok(indexes)
-    }
-
-    fn matches(&self, values: &[RawBsonRef<'_>]) -> Result<Option<DocumentStream>, DocumentError> {
-        let search = |index: &Option<Arc<dyn EqualityIndex>>| {
-            index.clone().map_or(Ok(None), |it| it.matches(values))
-        };
-        match search(&self.usual)? {
-            None if has_null(values) => search(&self.with_null),
-            found => Ok(found),
+        match self.index.get() {
+            Some(Some(index)) => Arc::clone(index).matches(values),
+            _ => Ok(None),
         }
     }
-}
-
-fn is_null(value: &RawBsonRef<'_>) -> bool {
-    matches!(value, RawBsonRef::Null | RawBsonRef::Undefined)
-}
-
-pub(super) fn has_null(values: &[RawBsonRef<'_>]) -> bool {
-    values.iter().any(is_null)
 }
 
 /// Whether the value is a document whose first field starts with `$`. The query rejects such a

@@ -11,7 +11,7 @@ use document::{DocumentError, display};
 use super::join::{self, Matcher};
 use super::join_arguments::Arguments;
 use super::join_cache::{Cached, JoinCache, Replay};
-use super::join_index::{Correlation, JoinIndex, has_null};
+use super::join_index::{Correlation, JoinIndex};
 use super::options::Options;
 use super::other_collections::{ForeignCollection, write_any_of};
 use super::prepared_pipeline::{PreparedPipeline, Run};
@@ -338,7 +338,7 @@ impl Lookup {
             let paths = filter.bounds(context.collation()).paths;
             paths
                 .iter()
-                .any(|it| from.narrows_join(index.field(), &it.path))
+                .any(|it| from.narrows_join(index.field(), it, context.collation()))
         })
     }
 
@@ -416,14 +416,9 @@ impl Lookup {
         let (Some(index), definition) = (&self.index, &self.definition) else {
             return Ok(None);
         };
-        let query = |values: &[RawBsonRef<'_>]| {
-            // No probe serves null. A filter on the matches may still let its query use an index.
-            let pipeline = match has_null(values) {
-                true => definition.planned(),
-                false => &definition.pipeline,
-            };
+        let query = || {
             (
-                definition.stages(pipeline, values),
+                definition.stages(&definition.pipeline, &arguments.local()),
                 definition.context_of(arguments),
             )
         };

@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::{Bson, RawArray, RawBson, RawDocument, RawDocumentBuf};
-use document::{Collation, DocumentError};
+use document::DocumentError;
 use query_language::Context;
 use query_language::aggregation::{
     BorrowedDocuments, Collections, CountShape, DocumentStream, EqualityIndex, Followers,
     JoinQuery, LendDocuments, Pipeline, has_stage, ranked_source,
 };
-use query_language::filter::PathBounds;
 use query_language::projection::TopLevelFields;
 use query_language::search::{SearchRequest, SearchResults};
 use state_machine::{Namespace, ReadableState};
@@ -304,15 +303,9 @@ impl Collections for OtherCollections {
         index.map_err(|error| to_stage_error(&self.input_failure, error))
     }
 
-    fn narrows_join(
-        &self,
-        collection: &str,
-        field: &str,
-        other: &PathBounds<'_>,
-        collation: Option<&Collation>,
-    ) -> bool {
+    fn narrows_join(&self, collection: &str, field: &str, other: &str) -> bool {
         let namespace = Namespace::new(&self.own.database, collection);
-        join::is_narrowed_by(&*self.state, &namespace, field, other, collation)
+        join::is_narrowed_by(&*self.state, &namespace, field, other)
     }
 
     fn fetches_too_much(

@@ -5,7 +5,7 @@
 //! table, and a scan of an index on the join field by direct probes of that index. Both methods
 //! return the documents in the same order as the sample's plan. Other values can have another plan:
 //! null rules out a sparse index, for example. The order of unsorted matches then depends on the
-//! sample. In MongoDB, too, it depends on the join method.
+//! sample. MongoDB's order also depends on the join method.
 
 mod hash_table;
 mod index_probe;
@@ -13,9 +13,8 @@ mod index_probe;
 use std::sync::Arc;
 
 use bson::{RawBsonRef, RawDocumentBuf};
-use document::{Collation, DocumentError};
+use document::DocumentError;
 use query_language::aggregation::{DocumentStream, EqualityIndex, JoinQuery};
-use query_language::filter::PathBounds;
 use state_machine::catalog::IndexEntry;
 use state_machine::{Namespace, ReadableState, keyspace};
 
@@ -108,32 +107,23 @@ pub(crate) fn is_narrowed_by(
     state: &dyn ReadableState,
     namespace: &Namespace,
     field: &str,
-    other: &PathBounds<'_>,
-    collation: Option<&Collation>,
+    other: &str,
 ) -> bool {
     let catalog = state.catalog();
     // Each query of these is planned in any case.
     if catalog.is_view(namespace) || catalog.time_series(namespace).is_some() {
         return true;
     }
-    let is_few_values = other.intervals.len() <= FEW_MATCHES_MAX
-        && other.intervals.iter().all(|it| it.as_point().is_some());
-    // A query that cannot seek to its values would repeat a long scan for each input document.
-    let has_both = |index: &IndexEntry| {
+    let has_both = |index: &Arc<IndexEntry>| {
         let position = |path| index.fields.iter().position(|it| it.0.as_str() == path);
-        let serves_any_value = index.kind.is_ordered()
-            && !(index.hidden || index.sparse || index.partial.is_some())
-            && index.collation.as_ref() == collation;
-        serves_any_value
-            && match (position(field), position(&other.path)) {
-                (Some(0), Some(1..)) => true,
-                (Some(1), Some(0)) => is_few_values && !index.multikey,
-                _ => false,
-            }
+        matches!(
+            (position(field), position(other)),
+            (Some(0), Some(1..)) | (Some(1), Some(0))
+        )
     };
     catalog
         .collection(namespace)
-        .is_some_and(|it| it.ready_indexes().any(|it| has_both(it)))
+        .is_some_and(|it| it.indexes.iter().any(has_both))
 }
 
 /// The collection that a join reads.

@@ -258,52 +258,26 @@ fn a_list_with_null_that_rules_out_the_index_gives_all_later_inputs_a_hash_table
     }
 }
 
-/// Joins 20 inputs with 50 matches each, in a collection that has `index`, and filters the matches
-/// by `condition` on `m`. Returns the number of rows, and that of the keys and documents read.
-fn filtered_join(mut index: Document, condition: Bson) -> (usize, u64) {
-    let documents = (0..1000).map(|id| doc! { "_id": id, "k": format!("{}", id % 20), "m": id });
-    let mut database = database(&doc! {}, documents);
-    index.insert("name", "index");
-    database.create_index(raw(&index)).unwrap();
-    let locals = (0..20).map(|k| doc! { "k": [format!("{k}"), null] });
-    let stages = [
-        doc! { "$documents": Vec::from_iter(locals) },
-        lookup("k", "k"),
-        doc! { "$unwind": "$j" },
-        doc! { "$match": { "j.m": condition } },
-    ];
-    let (rows, work) = measure(&database, pipeline(&stages));
-    (rows.len(), work.keys + work.documents)
-}
-
 #[test]
 fn a_filter_on_the_matches_narrows_the_scan_of_a_compound_index() {
-    let (rows, read) = filtered_join(doc! { "key": { "k": 1, "m": 1 } }, bson!({ "$lt": 20 }));
-    assert!(rows == 20 && read < 200, "{rows} {read}");
-}
-
-#[test]
-fn a_filter_on_the_matches_never_costs_a_long_scan_for_each_input() {
-    let (forward, backward) = (doc! { "k": 1, "m": 1 }, doc! { "m": 1, "k": 1 });
-    let list = Vec::from_iter(0..900);
-    for index in [
-        doc! { "key": &forward, "partialFilterExpression": { "k": { "$gte": "" } } },
-        doc! { "key": &forward, "sparse": true },
-        doc! { "key": &forward, "hidden": true },
-        doc! { "key": &forward, "collation": case_insensitive() },
-        doc! { "key": { "k": "hashed", "m": 1 } },
-        doc! { "key": &backward },
-        doc! { "key": &backward, "sparse": true },
+    for mut index in [
+        doc! { "key": { "k": 1, "m": 1 } },
+        doc! { "key": { "k": 1, "m": 1 }, "sparse": true },
     ] {
-        for condition in [
-            bson!({ "$lt": 900 }),
-            bson!({ "$not": { "$gte": 900 } }),
-            bson!({ "$in": &list }),
-        ] {
-            let (rows, read) = filtered_join(index.clone(), condition);
-            // The first query, which can read a key for each document, and the hash table.
-            assert!(rows == 900 && read <= 3000, "{index}: {rows} {read}");
-        }
+        let documents = (0..1000).map(|id| doc! { "_id": id, "k": id % 20, "m": id });
+        let mut database = database(&doc! {}, documents);
+        index.insert("name", "k");
+        database.create_index(raw(&index)).unwrap();
+        let lists = (2..20).map(|k| doc! { "k": [k, null] });
+        let locals = (0..2).map(|k| doc! { "k": k }).chain(lists);
+        let stages = [
+            doc! { "$documents": Vec::from_iter(locals) },
+            lookup("k", "k"),
+            doc! { "$unwind": "$j" },
+            doc! { "$match": { "j.m": { "$lt": 20 } } },
+        ];
+        let (rows, work) = measure(&database, pipeline(&stages));
+        assert_eq!((rows.len(), work.documents), (20, 20), "{index}");
     }
 }
 

@@ -25,7 +25,6 @@ use document::text::TextRules;
 use document::value_order::ValueOrder;
 use document::{Collation, DocumentError, Edition, ErrorKind, raw};
 
-use crate::filter::PathBounds;
 use crate::resources::{MemoryPool, QueryResources, SpillSpace};
 use crate::search::{SearchRequest, SearchResults};
 pub use comparison::Comparison;
@@ -96,15 +95,9 @@ pub trait Collections: std::fmt::Debug + Send + Sync {
         Ok(None)
     }
 
-    /// Whether a query of `collection` for any values of `field` reads only their matches, or fewer
-    /// documents, if it also has the bounds `other`.
-    fn narrows_join(
-        &self,
-        _collection: &str,
-        _field: &str,
-        _other: &PathBounds<'_>,
-        _: Option<&Collation>,
-    ) -> bool {
+    /// Whether a query of `collection` for values of `field` may read fewer documents if it also
+    /// bounds `other`.
+    fn narrows_join(&self, _collection: &str, _field: &str, _other: &str) -> bool {
         false
     }
 

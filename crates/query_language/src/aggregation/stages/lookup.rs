@@ -338,7 +338,7 @@ impl Lookup {
             let paths = filter.bounds(context.collation()).paths;
             paths
                 .iter()
-                .any(|it| from.narrows_join(index.field(), it, context.collation()))
+                .any(|it| from.narrows_join(index.field(), &it.path))
         })
     }
 

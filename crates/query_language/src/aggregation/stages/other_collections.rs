@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use bson::raw::{RawArray, RawBson, RawBsonRef};
 use document::raw::{self, DocumentWriter};
-use document::{Collation, DocumentError, ErrorKind};
+use document::{DocumentError, ErrorKind};
 
 use super::nesting;
 use crate::context::{Collections, Context, DocumentStream, EqualityIndex, JoinQuery};
-use crate::filter::PathBounds;
 
 /// A stage's access to the one collection that it declared during parsing.
 #[derive(Debug, Clone)]
@@ -51,13 +50,8 @@ impl ForeignCollection {
         Ok(nesting::bound_output(rows))
     }
 
-    pub(super) fn narrows_join(
-        &self,
-        field: &str,
-        other: &PathBounds<'_>,
-        collation: Option<&Collation>,
-    ) -> bool {
-        let narrows = |name| self.collections.narrows_join(name, field, other, collation);
+    pub(super) fn narrows_join(&self, field: &str, other: &str) -> bool {
+        let narrows = |name| self.collections.narrows_join(name, field, other);
         self.name().is_some_and(narrows)
     }
 

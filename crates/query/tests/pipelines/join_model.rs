@@ -1,6 +1,6 @@
 //! Property: a join that uses a hash table, index probes or cached matches returns the same rows,
-//! in the same order, as running one query for each input document. If the index is sparse, that
-//! query may be one that scans the collection, as in MongoDB's joins.
+//! in the same order, as running one query for each input document. With a sparse index, the
+//! matches may instead come in the order of a collection scan, so a `$limit` can select others.
 
 use bson::{Bson, Document, bson, doc};
 use proptest::prelude::*;
@@ -212,9 +212,10 @@ fn an_indexed_join_plans_only_its_first_query() {
     );
 }
 
-/// The expected order is that of MongoDB 8.0.
+/// The second input is the sample. MongoDB 8.0 returns the same order if the inputs are in a
+/// collection, although its query for `{k: 2}` returns the order of the index.
 #[test]
-fn a_join_that_cannot_use_a_sparse_index_returns_the_order_of_the_collection() {
+fn a_sample_with_null_rules_out_a_sparse_index_and_gives_the_order_of_the_collection() {
     let mut database = database(&doc! {}, (0..4).map(|id| doc! { "_id": id, "k": 2 }));
     let index = doc! { "key": { "k": 1, "_id": -1 }, "name": "k", "sparse": true };
     database.create_index(raw(&index)).unwrap();
@@ -278,6 +279,7 @@ fn a_filter_on_the_matches_narrows_the_scan_of_a_compound_index() {
         ];
         let (rows, work) = measure(&database, pipeline(&stages));
         assert_eq!((rows.len(), work.documents), (20, 20), "{index}");
+        assert!(work.keys < 100, "{index}: {work:?}");
     }
 }
 

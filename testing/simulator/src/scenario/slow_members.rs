@@ -44,8 +44,12 @@ const SUCCESSION_MAX: Micros = 300_000;
 const WITHDRAWAL_MAX: Micros = 5 * SECOND;
 /// From the end of a fault until all members offer reads, and the preferred one leads.
 const RETURN_MAX: Micros = 120 * SECOND;
-/// Normal latency is twice the healthy median plus this, because a write may wait for a tick.
-const LATENCY_SLACK: Micros = 10_000;
+/// Normal latency is twice the healthy median plus this. Group commit may hold a write for 5 ms. A
+/// real member wakes when that time ends, but a simulated one only at its next tick, within 10 ms.
+const LATENCY_SLACK: Micros = 5_000 + 10_000;
+/// Further latency with a witness: a slow data member that has just caught up makes the leader
+/// batch for its witnesses.
+const WITNESS_SLACK: Micros = 10_000;
 
 /// How long a fault of the leader kept write latency above normal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -135,9 +139,8 @@ impl MeasuredCluster<'_> {
                 median(&samples).ok_or("most writes fail")?;
             }
         } else if recoverable_since + self.recovery_max() < self.world.now {
-            // A slow data member that has just caught up makes the leader batch for its witnesses.
             let has_witness = self.world.machines.iter().any(|it| it.is_witness);
-            let normal = 2 * healthy + LATENCY_SLACK * (1 + u64::from(has_witness));
+            let normal = 2 * healthy + LATENCY_SLACK + WITNESS_SLACK * u64::from(has_witness);
             let is_slow = |it: &&Sample| it.latency.is_none_or(|latency| latency > normal);
             let recovered = samples
                 .iter()

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Fails if a workload takes more CPU time on three members than with the previous release.
 
-Needs `pymongo`. The two clusters take turns, and a ratio is the median of those within each round. A workload whose ratio exceeds the
-tolerance gets more rounds on new clusters, because single rounds and single processes differ by more than a regression does.
+Needs `pymongo`. The two clusters take turns, and a ratio is the median of those within each round. A workload gets more rounds on new
+clusters while its ratio exceeds half of the tolerance, because single rounds and single processes differ by more than a regression does.
 """
 
 import argparse
@@ -19,7 +19,10 @@ import writes
 from writes import MEMBERS, Case, Cluster, Command
 
 ROUNDS = 4
-ATTEMPTS_MAX = 4
+# On a shared machine, rounds differ by over 10%. With 4 attempts, about every other run would fail by chance.
+ATTEMPTS_MAX = 12
+# The attempts of every workload while their mean is too high.
+PASSES_MAX = 3
 DOCUMENTS = 10_000
 
 
@@ -86,6 +89,10 @@ def measure(case: Case, programs: list[Path], port: int, work: Path) -> list[lis
         return rounds
 
 
+def ratio(rounds: list[list[float]]) -> float:
+    return statistics.median(ours / previous for ours, previous in rounds)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("cstore", type=Path)
@@ -95,25 +102,35 @@ def main() -> None:
     parser.add_argument("--base-port", type=int, default=27400, help="the first of 24 ports")
     parser.add_argument("--work-dir", type=Path, default=Path("target"))
     args = parser.parse_args()
-    ratios: dict[str, float] = {}
-    print("| Workload | CPU, µs | Previous release | Ratio | Rounds |\n|---|--:|--:|--:|--:|")
-    for case in (it for it in CASES if args.only in it.name):
-        rounds: list[list[float]] = []
-        for _ in range(ATTEMPTS_MAX):
-            rounds += measure(case, [args.cstore, args.previous], args.base_port, args.work_dir)
-            ratios[case.name] = statistics.median(ours / previous for ours, previous in rounds)
-            if ratios[case.name] <= args.tolerance:
-                break
-        times = " | ".join(f"{statistics.median(column) * 1e6:,.0f}" for column in zip(*rounds))
-        print(f"| {case.name} | {times} | {ratios[case.name]:.2f} | {len(rounds)} |", flush=True)
-    if not ratios:
+    half_tolerance = (1 + args.tolerance) / 2
+    cases = [it for it in CASES if args.only in it.name]
+    if not cases:
         parser.error(f"no workload has {args.only!r} in its name")
-    mean = statistics.geometric_mean(ratios.values())
-    print(f"geometric mean: {mean:.2f}")
-    if slower := [name for name, ratio in ratios.items() if ratio > args.tolerance]:
+    samples: dict[str, list[list[float]]] = {case.name: [] for case in cases}
+
+    def attempt(case: Case) -> None:
+        samples[case.name] += measure(case, [args.cstore, args.previous], args.base_port, args.work_dir)
+
+    # The mean comes from whole passes, because repeating only the slow workloads would lower it.
+    for _ in range(PASSES_MAX):
+        for case in cases:
+            attempt(case)
+        mean = statistics.geometric_mean(map(ratio, samples.values()))
+        if mean <= half_tolerance:
+            break
+    print("| Workload | CPU, µs | Previous release | Ratio | Rounds |\n|---|--:|--:|--:|--:|")
+    for case in cases:
+        rounds = samples[case.name]
+        # Stopping at the tolerance itself would let a regression pass on its first lucky attempt.
+        while ratio(rounds) > half_tolerance and len(rounds) < ROUNDS * ATTEMPTS_MAX:
+            attempt(case)
+        times = " | ".join(f"{statistics.median(column) * 1e6:,.0f}" for column in zip(*rounds))
+        print(f"| {case.name} | {times} | {ratio(rounds):.2f} | {len(rounds)} |", flush=True)
+    print(f"geometric mean, before single workloads were repeated: {mean:.2f}")
+    if slower := [name for name, rounds in samples.items() if ratio(rounds) > args.tolerance]:
         raise SystemExit(f"slower than the previous release: {'; '.join(slower)}")
     # Noise partly cancels out in the mean, so it gets half of the tolerance.
-    if not args.only and mean > (1 + args.tolerance) / 2:
+    if not args.only and mean > half_tolerance:
         raise SystemExit("slower than the previous release on average")
 
 

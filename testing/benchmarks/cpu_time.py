@@ -19,9 +19,9 @@ import writes
 from writes import MEMBERS, Case, Cluster, Command
 
 ROUNDS = 4
-# On a shared machine, rounds differ by over 10%. With 4 attempts, about every other run would fail by chance.
+# On a shared machine, rounds differ by over 10%. With 4 attempts, most runs would fail by chance.
 ATTEMPTS_MAX = 12
-# The attempts of every workload while their mean is too high.
+# A pass is one attempt of every workload. Passes repeat while the geometric mean exceeds half of the tolerance.
 PASSES_MAX = 3
 DOCUMENTS = 10_000
 

@@ -44,8 +44,9 @@ const SUCCESSION_MAX: Micros = 300_000;
 const WITHDRAWAL_MAX: Micros = 5 * SECOND;
 /// From the end of a fault until all members offer reads, and the preferred one leads.
 const RETURN_MAX: Micros = 120 * SECOND;
-/// Normal latency is twice the healthy median plus this. Group commit may hold a write for 5 ms. A
-/// real member wakes when that time ends, but a simulated one only at its next tick, within 10 ms.
+/// Normal latency is twice the healthy median plus this. Group commit may hold a write for 5 ms
+/// even when no round is in flight. A real member wakes when that time ends, but a simulated one
+/// only at its next tick, within 10 ms.
 const LATENCY_SLACK: Micros = 5_000 + 10_000;
 /// Further latency with a witness: a slow data member that has just caught up makes the leader
 /// batch for its witnesses.

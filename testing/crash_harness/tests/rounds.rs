@@ -19,19 +19,26 @@ fn seed() -> u64 {
         .unwrap_or(20_261_129)
 }
 
-fn run(storage: Storage, end: End) -> Tally {
-    run_with(storage, end, None)
-}
-
-fn run_with(storage: Storage, end: End, keys: Option<KeyFile>) -> Tally {
+/// Runs rounds until they have covered what `is_covered` requires, and fails on a finding.
+///
+/// The seed fixes each round's plan, but not how far the server gets before it is ended. A busy
+/// machine therefore needs more rounds for the same coverage.
+fn run(storage: Storage, end: End, keys: Option<KeyFile>, is_covered: fn(&Tally) -> bool) {
     let log = tempfile::NamedTempFile::new().expect("a temporary directory");
     let setup = Setup::new(&program(), log.path().to_owned());
     let mut runs = Rounds::new(seed(), storage, end, setup, keys);
-    // On a busy machine, few writes are acknowledged in a round, so more rounds are needed.
-    let is_enough = |it: &Tally| it.rounds >= rounds() && it.acknowledged > rounds();
+    let is_enough = |it: &Tally| {
+        it.rounds >= rounds()
+            && it.acknowledged > rounds()
+            && it.comparisons > it.rounds / 4
+            && is_covered(it)
+    };
     while !is_enough(runs.tally()) {
         let tally = runs.tally();
-        assert!(tally.rounds < 10 * rounds(), "too few writes: {tally:?}");
+        assert!(
+            tally.rounds < 10 * rounds(),
+            "too little coverage: {tally:?}"
+        );
         if let Err(finding) = runs.run() {
             panic!("{finding}");
         }
@@ -40,7 +47,6 @@ fn run_with(storage: Storage, end: End, keys: Option<KeyFile>) -> Tally {
         panic!("{finding}");
     }
     println!("{:?}", runs.tally());
-    runs.tally().clone()
 }
 
 /// None, and a word about it, where this machine mounts no file systems.
@@ -59,24 +65,39 @@ fn forgetful() -> Option<Storage> {
     }
 }
 
-fn check(tally: &Tally) {
-    assert!(tally.comparisons > tally.rounds / 4, "{tally:?}");
-    assert!(tally.points.len() > 5, "{tally:?}");
+fn has_varied_points(tally: &Tally) -> bool {
+    tally.points.len() > 5
+}
+
+fn covers_encryption(tally: &Tally) -> bool {
+    let counts = [
+        "conversions",
+        "master key rotations",
+        "data key rotations",
+        "key rings",
+        "WAL records",
+        "file chunks",
+        "history pages",
+    ];
+    let is_of_keys = |point: &&str| point.starts_with("keys") || point.starts_with("retire");
+    has_varied_points(tally)
+        && counts.iter().all(|it| tally.encryption.contains_key(it))
+        && tally.points.keys().any(is_of_keys)
 }
 
 #[test]
 fn a_server_killed_at_points_of_the_write_path_loses_nothing() {
     if let Some(storage) = forgetful() {
-        check(&run(storage, End::Kill));
+        run(storage, End::Kill, None, has_varied_points);
     }
 }
 
 #[test]
 fn a_machine_that_loses_power_loses_nothing_acknowledged() {
     if let Some(storage) = forgetful() {
-        let tally = run(storage, End::PowerLoss);
-        check(&tally);
-        assert!(tally.losses_felt > 0, "{tally:?}");
+        run(storage, End::PowerLoss, None, |tally| {
+            has_varied_points(tally) && tally.losses_felt > 0
+        });
     }
 }
 
@@ -84,21 +105,7 @@ fn a_machine_that_loses_power_loses_nothing_acknowledged() {
 fn power_losses_during_conversions_and_rotations_lose_nothing_and_repeat_no_nonce() {
     if let Some(storage) = forgetful() {
         let keys = KeyFile::new(Random::new(seed())).expect("a temporary directory");
-        let tally = run_with(storage, End::PowerLoss, Some(keys));
-        check(&tally);
-        for seen in [
-            "conversions",
-            "master key rotations",
-            "data key rotations",
-            "key rings",
-            "WAL records",
-            "file chunks",
-            "history pages",
-        ] {
-            assert!(tally.encryption.contains_key(seen), "no {seen}: {tally:?}");
-        }
-        let is_of_keys = |point: &&str| point.starts_with("keys") || point.starts_with("retire");
-        assert!(tally.points.keys().any(is_of_keys), "{tally:?}");
+        run(storage, End::PowerLoss, Some(keys), covers_encryption);
     }
 }
 
@@ -107,6 +114,5 @@ fn a_server_killed_at_random_on_a_real_disk_loses_nothing() {
     let parent = program();
     let parent = parent.parent().expect("the program is in a directory");
     let storage = Storage::real(parent).expect("a writable target directory");
-    let tally = run(storage, End::Kill);
-    assert!(tally.comparisons > tally.rounds / 4, "{tally:?}");
+    run(storage, End::Kill, None, |_| true);
 }

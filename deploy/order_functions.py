@@ -56,7 +56,8 @@ def instance_sizes(program: Path) -> dict[str, list[int]]:
 def sample(program: Path, cluster: Cluster, workload: Callable[[], object], data: Path) -> Counter[str]:
     """Counts the members' samples by pattern while the workload runs."""
     members = ",".join(str(member.pid) for member in cluster.members)
-    with subprocess.Popen(["perf", "record", "--quiet", "--freq=10000", "--event=cpu-clock:u", f"--pid={members}", "-o", data]) as perf:
+    record = ["perf", "record", "--quiet", "--freq=10000", "--event=cpu-clock:u", f"--pid={members}", "-o", str(data)]
+    with subprocess.Popen(record) as perf:
         try:
             workload()
         finally:

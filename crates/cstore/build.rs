@@ -1,51 +1,55 @@
 //! Links the functions of the common requests next to each other, as `hot_functions.ld` lists them.
 //!
 //! A request calls hundreds of functions, most of them once, and usually right after a context
-//! switch. Scattered over the binary, nearly each of them is on a page of its own, and fetching
-//! them costs more than running them. The order changes no behavior, so it is left out wherever it
-//! does not apply.
+//! switch. Scattered over the binary, they take hundreds of pages, and so cause cache and TLB
+//! misses. The order changes no behavior, so it is left out wherever it does not apply.
 
-use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::{env, fs, io};
 
 const SCRIPT: &str = "hot_functions.ld";
+/// For a linker that this script cannot see, as with `mold -run`.
+const DISABLE: &str = "CSTORE_NO_FUNCTION_ORDER";
 
-fn main() {
+fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed={SCRIPT}");
+    println!("cargo::rerun-if-env-changed={DISABLE}");
     let is_linux_release =
         variable("CARGO_CFG_TARGET_OS") == "linux" && variable("PROFILE") == "release";
     // A profile-guided build groups its functions by its own profile.
-    let has_profile = variable("CARGO_ENCODED_RUSTFLAGS").contains("profile-use");
-    if !is_linux_release || has_profile {
-        return;
+    let flags = variable("CARGO_ENCODED_RUSTFLAGS");
+    let is_profile_guided = flags.contains("profile-use") || flags.contains("profile-generate");
+    if !is_linux_release || is_profile_guided || !variable(DISABLE).is_empty() {
+        return Ok(());
     }
-    let script = PathBuf::from(variable("CARGO_MANIFEST_DIR")).join(SCRIPT);
+    // Cargo reuses this script's output after the checkout has moved, so the linker gets a copy.
+    let directory = PathBuf::from(variable("OUT_DIR"));
+    let script = directory.join(SCRIPT);
+    fs::write(&script, fs::read(SCRIPT)?)?;
     let argument = format!("-T{}", script.display());
-    if linker_accepts(&argument) {
+    if links_empty_program(&directory, &argument)? {
         println!("cargo::rustc-link-arg-bins={argument}");
     } else {
-        println!("cargo::warning=the linker rejects {SCRIPT}; requests will take more CPU time");
+        println!("cargo::warning=cannot link with {SCRIPT}; requests will take more CPU time");
     }
+    Ok(())
 }
 
-/// Links an empty program. GNU ld and LLD support the script's `INSERT`, but other linkers do not.
-fn linker_accepts(argument: &str) -> bool {
-    let directory = PathBuf::from(variable("OUT_DIR"));
+/// GNU ld and LLD accept the script, but gold and mold do not.
+fn links_empty_program(directory: &Path, argument: &str) -> io::Result<bool> {
     let source = directory.join("empty.rs");
-    if std::fs::write(&source, "fn main() {}").is_err() {
-        return false;
-    }
+    fs::write(&source, "fn main() {}")?;
     let mut rustc = Command::new(variable("RUSTC"));
     rustc.arg(source).arg("--out-dir").arg(directory);
-    rustc.args(["--target", &variable("TARGET")]);
+    rustc.args(["--cap-lints=allow", "--target", &variable("TARGET")]);
     if let Ok(linker) = env::var("RUSTC_LINKER") {
         rustc.arg(format!("-Clinker={linker}"));
     }
     rustc.arg(format!("-Clink-arg={argument}"));
     rustc.args(variable("CARGO_ENCODED_RUSTFLAGS").split_terminator('\x1f'));
     let status = rustc.stdout(Stdio::null()).status();
-    status.is_ok_and(|status| status.success())
+    Ok(status.is_ok_and(|status| status.success()))
 }
 
 fn variable(name: &str) -> String {

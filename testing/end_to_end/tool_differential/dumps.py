@@ -68,6 +68,9 @@ def dump(random: Random) -> Case:
         if "--oplog" in flags:
             server.client[DATABASE][data[0].name].insert_one({"_id": 99, "n": 99})
         done = trial.run("mongodump", server.uri(role), *flags)
+        if not done.returncode and one == "readings" and selection and selection[-1].startswith("--query="):
+            query = json_util.loads(selection[-1].removeprefix("--query="))
+            trial.references["matching measurements"] = list(server.client[DATABASE].readings.find(query))
         server.reset()
         remove_accounts(server)
         if done.returncode:

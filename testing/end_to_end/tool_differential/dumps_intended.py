@@ -62,6 +62,13 @@ def has_plain_measurements(difference: Difference) -> bool:
     return concerns_only(difference, "readings") and found == difference.expected.get(name)
 
 
+def has_matching_measurements(difference: Difference) -> bool:
+    """Whether a dump with a query has restored exactly the measurements that the server finds for that query."""
+    matching = difference.trial.references.get("matching measurements")
+    found = [bson.decode(it) for it in difference.actual.get("shop.readings documents", [])]
+    return matching is not None and sorted(it["_id"] for it in found) == sorted(it["_id"] for it in matching)
+
+
 def has_ordinary_readings(difference: Difference) -> bool:
     """Whether an ordinary collection has the four measurements. MongoDB's tool has failed, so there is nothing else to compare with."""
     names = [it.removesuffix(" documents") for it in difference.actual if it.endswith("readings documents")]
@@ -148,6 +155,12 @@ RULES = [
         lambda it: is_ours(it, "dump")
         and "readings" in it.case.traits
         and (has_plain_measurements(it) or (codes(it) == (1, 0) and not it.case.traits & {"root", "backup"})),
+    ),
+    Rule(
+        "the query of a dump can test any field of a measurement",
+        SERIES,
+        "can test any field of a measurement",
+        lambda it: is_ours(it, "dump") and codes(it) == (1, 0) and has_matching_measurements(it),
     ),
     Rule(
         "the server has no buckets for MongoDB's mongodump",

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::{env, fs, io};
 
 const SCRIPT: &str = "hot_functions.ld";
-/// For a linker that this script cannot see, as with `mold -run`.
+/// For a change of the linker that does not rerun this script, as with `mold -run`.
 const DISABLE: &str = "CSTORE_NO_FUNCTION_ORDER";
 
 fn main() -> io::Result<()> {

@@ -34,12 +34,6 @@ def _has_unsatisfiable_predicate(difference: Difference) -> bool:
     return _contains(difference, "$in", []) or _contains(difference, "$all", [])
 
 
-def _negates_empty_clause(difference: Difference) -> bool:
-    """MongoDB simplifies such a $nor only if it has several clauses."""
-    lists = (it["$nor"] for it in walk(difference.case.request) if isinstance(it, dict) and isinstance(it.get("$nor"), list))
-    return any(len(clauses) > 1 and {} in clauses for clauses in lists)
-
-
 def _accepts_mixed_all(difference: Difference) -> bool:
     lists = (it["$all"] for it in walk(difference.case.request) if isinstance(it, dict) and isinstance(it.get("$all"), list))
     is_mixed = any(len({isinstance(member, dict) and "$elemMatch" in member for member in it}) == 2 for it in lists)
@@ -69,6 +63,11 @@ def _equal_after(difference: Difference, normalize: Callable[[Any], Any]) -> boo
 
 def _sorted_fields(value: Any) -> Any:
     return dict(sorted(value.items())) if isinstance(value, dict) else value
+
+
+def is_only_field_order(difference: Difference) -> bool:
+    """Whether both servers succeeded, with results that differ only in the order of fields."""
+    return difference.codes == (None, None) and _equal_after(difference, _sorted_fields)
 
 
 def _sets_removed_field(difference: Difference) -> bool:
@@ -439,9 +438,9 @@ RULES = [
     ),
     Rule("$all accepts $elemMatch beside plain values, as earlier releases did.", _accepts_mixed_all),
     Rule(
-        "An upsert copies the equalities of its filter as written. MongoDB first simplifies the filter, so an empty $in or $all, "
-        "or an empty clause of $nor, discards the other equalities, including _id.",
-        lambda it: _contains(it, "upsert", True) and (_has_unsatisfiable_predicate(it) or _negates_empty_clause(it)),
+        "An upsert copies the equalities of its filter as written. MongoDB first simplifies the filter, so an empty $in or $all "
+        "discards the other equalities, including _id.",
+        lambda it: _contains(it, "upsert", True) and _has_unsatisfiable_predicate(it),
     ),
     Rule(
         "An array filter with an empty $in or $all selects nothing. MongoDB simplifies it away and then misses its identifier.",

@@ -9,6 +9,7 @@ from typing import Any
 import indexes
 from case import Case
 from comparison import Comparison, Difference
+from intended import is_only_field_order
 from values import Document, render
 
 _ATTEMPTS_MAX = 400
@@ -29,11 +30,16 @@ def shrink(comparison: Comparison, difference: Difference) -> Difference:
         is_new = (text := repr(candidate)) not in tried
         tried.add(text)
         smaller = comparison.difference(family, candidate) if is_new and family.is_specified(candidate) else None
-        if smaller and smaller.codes == difference.codes and not comparison.depends_on_plan(smaller):
+        if smaller and _classification(smaller) == _classification(difference) and not comparison.depends_on_plan(smaller):
             difference, progressed = smaller, True
         else:
             position += 1
     return difference
+
+
+def _classification(difference: Difference) -> object:
+    """The rules see only the shrunk case, so a difference of values must not become one of field order, or the reverse."""
+    return difference.codes, is_only_field_order(difference)
 
 
 def _smaller_cases(case: Case) -> Iterator[Case]:

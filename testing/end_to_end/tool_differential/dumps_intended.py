@@ -1,5 +1,7 @@
 """The intended differences of mongodump and mongorestore, which intended.py includes."""
 
+from operator import itemgetter
+
 import bson
 
 from case import Difference, Rule
@@ -64,9 +66,14 @@ def has_plain_measurements(difference: Difference) -> bool:
 
 def has_matching_measurements(difference: Difference) -> bool:
     """Whether a dump with a query has restored exactly the measurements that the server finds for that query."""
-    matching = difference.trial.references.get("matching measurements")
     found = [bson.decode(it) for it in difference.actual.get("shop.readings documents", [])]
-    return matching is not None and sorted(it["_id"] for it in found) == sorted(it["_id"] for it in matching)
+    matching = [bson.decode(bson.encode(it)) for it in difference.trial.references["matching measurements"]]
+    is_same = sorted(found, key=itemgetter("_id")) == sorted(matching, key=itemgetter("_id"))
+    return is_same and difference.actual["exit code of mongorestore"] == 0
+
+
+def has_query_of_series(difference: Difference) -> bool:
+    return "matching measurements" in difference.trial.references
 
 
 def has_ordinary_readings(difference: Difference) -> bool:
@@ -154,13 +161,16 @@ RULES = [
         "`mongorestore` would create an ordinary collection",
         lambda it: is_ours(it, "dump")
         and "readings" in it.case.traits
-        and (has_plain_measurements(it) or (codes(it) == (1, 0) and not it.case.traits & {"root", "backup"})),
+        and (
+            has_plain_measurements(it)
+            or (codes(it) == (1, 0) and not it.case.traits & {"root", "backup"} and not has_query_of_series(it))
+        ),
     ),
     Rule(
         "the query of a dump can test any field of a measurement",
         SERIES,
         "can test any field of a measurement",
-        lambda it: is_ours(it, "dump") and codes(it) == (1, 0) and has_matching_measurements(it),
+        lambda it: is_ours(it, "dump") and codes(it) == (1, 0) and has_query_of_series(it) and has_matching_measurements(it),
     ),
     Rule(
         "the server has no buckets for MongoDB's mongodump",

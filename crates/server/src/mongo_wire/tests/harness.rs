@@ -71,6 +71,21 @@ impl TestServer {
 
     /// Starts three members that reach each other: the leader, a secondary and a witness.
     pub(super) async fn start_with_witness(change: fn(&mut Settings)) -> [Self; 3] {
+        Self::start_three(|_| {}, change).await
+    }
+
+    /// Like `start_with_witness`, for a long test that needs the first member to stay the leader
+    /// even if a busy machine delays it.
+    pub(super) async fn start_with_stable_leader() -> [Self; 3] {
+        let tolerate_delays = |config: &mut NodeConfig| {
+            config.election_ticks_min *= 100;
+            config.election_ticks_max *= 100;
+            config.health_checks = false;
+        };
+        Self::start_three(tolerate_delays, |_| {}).await
+    }
+
+    async fn start_three(change_node: fn(&mut NodeConfig), change: fn(&mut Settings)) -> [Self; 3] {
         let mut members: Vec<TestServer> = Vec::new();
         let mut join = Vec::new();
         for kind in [Kind::Primary, Kind::Secondary, Kind::Witness] {
@@ -81,6 +96,7 @@ impl TestServer {
                 (config.peer_listen, config.advertise.peer) = (peer.clone(), peer.clone());
                 (config.join, config.witness) = (join.clone(), kind == Kind::Witness);
                 config.priority = u32::from(kind != Kind::Witness);
+                change_node(config);
             };
             let member = Self::launch(configure, change, kind).await;
             crate::mongo_wire::replica_set::peer_requests::answer_members(&member.server);

@@ -1,6 +1,21 @@
 //! Tests complete and interrupted moves of a WAL, and its ownership.
 
+use std::thread;
+use std::time::{Duration, Instant};
+
 use super::*;
+
+/// Waits for the lock of an earlier call to be released. A child process that another test is
+/// starting shares all open files, and so their locks, until it executes its program.
+fn place(data_dir: &Path, log_dir: &Path, notices: &Notices) -> Result<(), LogDirError> {
+    let deadline = Instant::now() + Duration::from_secs(10);
+    loop {
+        match super::place(data_dir, log_dir, notices) {
+            Err(LogDirError::Running { .. }) if Instant::now() < deadline => thread::yield_now(),
+            result => return result,
+        }
+    }
+}
 
 fn write_files(directory: &Path, files: &[(&str, &str)]) {
     fs::create_dir_all(directory).expect("writable");

@@ -25,7 +25,7 @@ struct Cluster {
 
 impl Cluster {
     async fn start() -> Cluster {
-        let servers = TestServer::start_with_witness(|_| {}).await;
+        let servers = TestServer::start_with_stable_leader().await;
         let clients = [servers[0].connect().await, servers[1].connect().await];
         Cluster {
             servers,

@@ -10,7 +10,7 @@ import indexes
 from case import Case
 from comparison import Comparison, Difference
 from intended import is_only_field_order
-from values import Document, render
+from values import Document, have_same_rows, render
 
 _ATTEMPTS_MAX = 400
 
@@ -30,16 +30,19 @@ def shrink(comparison: Comparison, difference: Difference) -> Difference:
         is_new = (text := repr(candidate)) not in tried
         tried.add(text)
         smaller = comparison.difference(family, candidate) if is_new and family.is_specified(candidate) else None
-        if smaller and _classification(smaller) == _classification(difference) and not comparison.depends_on_plan(smaller):
+        if smaller and _is_same_kind(smaller, difference) and not comparison.depends_on_plan(smaller):
             difference, progressed = smaller, True
         else:
             position += 1
     return difference
 
 
-def _classification(difference: Difference) -> object:
+def _is_same_kind(smaller: Difference, difference: Difference) -> bool:
     """The rules see only the shrunk case, so a difference of values must not become one of field order, or the reverse."""
-    return difference.codes, is_only_field_order(difference)
+    expected, actual = smaller.expected, smaller.actual
+    # A different order of fields can conceal a wrong order of rows.
+    is_row_order = isinstance(expected, list) and isinstance(actual, list) and have_same_rows(expected, actual)
+    return smaller.codes == difference.codes and (is_row_order or is_only_field_order(smaller) == is_only_field_order(difference))
 
 
 def _smaller_cases(case: Case) -> Iterator[Case]:

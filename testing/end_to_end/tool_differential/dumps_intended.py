@@ -1,6 +1,6 @@
 """The intended differences of mongodump and mongorestore, which intended.py includes."""
 
-from operator import itemgetter
+from collections.abc import Iterable
 
 import bson
 
@@ -66,10 +66,14 @@ def has_plain_measurements(difference: Difference) -> bool:
 
 def has_matching_measurements(difference: Difference) -> bool:
     """Whether a dump with a query has restored exactly the measurements that the server finds for that query."""
-    found = [bson.decode(it) for it in difference.actual.get("shop.readings documents", [])]
-    matching = [bson.decode(bson.encode(it)) for it in difference.trial.references["matching measurements"]]
-    is_same = sorted(found, key=itemgetter("_id")) == sorted(matching, key=itemgetter("_id"))
-    return is_same and difference.actual["exit code of mongorestore"] == 0
+
+    def rows(documents: Iterable[bytes]) -> list[str]:
+        return sorted(repr(sorted(bson.decode(it).items())) for it in documents)
+
+    found = rows(difference.actual.get("shop.readings documents", []))
+    matching = rows(map(bson.encode, difference.trial.references["matching measurements"]))
+    restored = {it for it in difference.actual if it.endswith(" documents")}
+    return found == matching and restored <= {"shop.readings documents"} and difference.actual["exit code of mongorestore"] == 0
 
 
 def has_query_of_series(difference: Difference) -> bool:

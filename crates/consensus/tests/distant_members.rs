@@ -357,3 +357,34 @@ fn a_leader_that_resigns_can_abstain_although_its_election_needed_its_log() {
     let _ = receive(&mut replica, THREE, 3, Message::PreVoteRequest { last });
     ticks_until(&mut replica, |it| it.role() == RoleName::PreCandidate);
 }
+
+#[test]
+fn the_wait_for_a_refused_successor_grows_with_every_voter_but_the_former_leader() {
+    for count in [3, 5, 7] {
+        // Member 2 resigns, and chooses member 3, whose log is too short.
+        let wait = |round_trips: &[(NodeId, u32)]| {
+            let mut voter = replica_of(voters(count), 1, &[1, 1]);
+            heartbeat(&mut voter);
+            for (peer, ticks) in round_trips {
+                measure(&mut voter, *peer, *ticks);
+            }
+            let request = Message::VoteRequest {
+                last: position(1, 1),
+                transfer: true,
+            };
+            let refused = receive(&mut voter, THREE, 2, request);
+            let _ = sync(&mut voter, &refused);
+            ticks_until(&mut voter, |it| it.role() == RoleName::PreCandidate)
+        };
+        let near = wait(&[]);
+        assert!((8..=17).contains(&near), "{count} voters: {near}");
+        for ticks in [1, 5, FAR, 100] {
+            assert_eq!(wait(&[(TWO, ticks)]), near, "{count} voters, {ticks} ticks");
+            // An earlier campaign could depose a successor that wins with distant votes.
+            for other in (3..=count).map(NodeId) {
+                let waited = wait(&[(TWO, ticks), (other, FAR)]);
+                assert_eq!(waited, near + 2 * FAR_ALLOWED, "{count} voters, {other}");
+            }
+        }
+    }
+}

@@ -64,6 +64,12 @@ impl AdaptiveTimeouts {
         self.given_up = Some((leader, silent_ticks));
     }
 
+    /// The last leader that this replica stopped following, until that leader is heard from again
+    /// or its connection is reset.
+    pub(crate) fn former_leader(&self) -> Option<NodeId> {
+        self.given_up.map(|(leader, _)| leader)
+    }
+
     /// Records a reset connection. This is a real failure, so a later return of `peer` must not
     /// count as a false timeout.
     pub(crate) fn disconnected(&mut self, peer: NodeId) {

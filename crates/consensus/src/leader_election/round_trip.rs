@@ -6,7 +6,7 @@
 //!
 //! A timeout that concerns one member grows with the round trip to that member, and the timeouts
 //! during an election grow with the round trip to the farthest voter. A non-voter therefore never
-//! delays a voter.
+//! delays a voter. The wait for the campaign of a refused successor ignores the former leader.
 //!
 //! Safety does not depend on these values. They only lengthen timeouts, by a bounded time; leases
 //! and the refusal of votes depend on [`Config::election_ticks_min`] alone.
@@ -89,8 +89,13 @@ impl Replica {
     /// The ticks to allow for a round trip to the farthest voter.
     #[must_use]
     pub fn voter_round_trip_ticks(&self) -> u32 {
+        self.voter_round_trip_ticks_without(None)
+    }
+
+    pub(crate) fn voter_round_trip_ticks_without(&self, excluded: Option<NodeId>) -> u32 {
         let latest = self.memberships.latest();
-        let voters = self.round_trips.0.keys().filter(|id| latest.is_voter(**id));
+        let counts = |id: &&NodeId| latest.is_voter(**id) && Some(**id) != excluded;
+        let voters = self.round_trips.0.keys().filter(counts);
         voters.map(|id| self.round_trips.to(*id)).max().unwrap_or(0)
     }
 

@@ -153,8 +153,17 @@ impl ElectionTimer {
         }
     }
 
-    /// A hurried timer that first allows for the votes of a campaign in progress.
-    pub(crate) fn hurried_after_vote(random: &mut Random, timeouts: TimeoutRange) -> ElectionTimer {
+    /// A hurried timer that first allows for the votes of a campaign in progress. `round_trip` is
+    /// the expected reply time of the voters that can decide it.
+    pub(crate) fn hurried_after_vote(
+        random: &mut Random,
+        timeouts: TimeoutRange,
+        round_trip: u32,
+    ) -> ElectionTimer {
+        let timeouts = TimeoutRange {
+            round_trip,
+            ..timeouts
+        };
         let mut timer = ElectionTimer::hurried(random, timeouts);
         timer.extend(timeouts.answer_ticks(VOTE_TICKS, random));
         timer.extend(timeouts.round_trip);

@@ -251,7 +251,12 @@ impl Replica {
                 timer.extend(self.lease_ticks_promised());
                 timer
             } else {
-                ElectionTimer::hurried_after_vote(&mut self.random, timeouts)
+                // The former leader's round trip is excluded: its links may be why it resigned, and
+                // its log is too long for it to vote for a successor that this voter refuses.
+                let reply_ticks = self
+                    .voter_round_trip_ticks_without(self.adaptive_timeouts.former_leader())
+                    .saturating_add(self.adaptive_timeouts.disk());
+                ElectionTimer::hurried_after_vote(&mut self.random, timeouts, reply_ticks)
             };
             self.become_follower_with(self.term, None, timer);
         }

@@ -388,3 +388,22 @@ fn the_wait_for_a_refused_successor_grows_with_every_voter_but_the_former_leader
         }
     }
 }
+
+#[test]
+fn a_resigned_leader_waits_for_the_vote_of_its_distant_predecessor() {
+    // Member 2 led term 1. Member 1 leads term 2 and resigns; member 3 lacks its last entry.
+    let mut leader = replica_of(voters(3), 1, &[1, 1]);
+    heartbeat(&mut leader);
+    let elected = win(&mut leader, &[THREE]);
+    let _ = sync(&mut leader, &elected);
+    measure(&mut leader, TWO, FAR);
+    let _ = step(&mut leader, Input::Resign);
+    let request = Message::VoteRequest {
+        last: position(2, 1),
+        transfer: true,
+    };
+    let refused = receive(&mut leader, THREE, 3, request);
+    let _ = sync(&mut leader, &refused);
+    let waited = ticks_until(&mut leader, |it| it.role() == RoleName::PreCandidate);
+    assert!(waited > 2 * FAR_ALLOWED, "{waited}");
+}

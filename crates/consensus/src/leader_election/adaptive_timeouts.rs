@@ -46,7 +46,7 @@ pub(crate) struct AdaptiveTimeouts {
     silence: Longest,
     disk: Longest,
     /// The last leader that this replica stopped following, and the ticks since that leader's last
-    /// message.
+    /// message. A leader that steps down records itself.
     given_up: Option<(NodeId, u32)>,
 }
 
@@ -60,12 +60,14 @@ impl AdaptiveTimeouts {
     }
 
     /// Records that this replica stopped following `leader`, which was silent for `silent_ticks`.
+    /// A leader that steps down passes its own id.
     pub(crate) fn gave_up(&mut self, leader: NodeId, silent_ticks: u32) {
         self.given_up = Some((leader, silent_ticks));
     }
 
-    /// The last leader that this replica stopped following, until that leader is heard from again
-    /// or its connection is reset.
+    /// The last leader that this replica stopped following, or this replica's own id if it stepped
+    /// down more recently. `None` after a restart, a reset of that leader's connection, or a false
+    /// timeout of that leader.
     pub(crate) fn former_leader(&self) -> Option<NodeId> {
         self.given_up.map(|(leader, _)| leader)
     }

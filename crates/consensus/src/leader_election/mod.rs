@@ -112,6 +112,8 @@ impl Replica {
                 self.out.reads_failed.extend(follower.reads.into_tickets());
             }
             Role::Leader(leader) => {
+                // Replace the predecessor, whose vote can decide the next election.
+                self.adaptive_timeouts.gave_up(self.config.id, 0);
                 for reader in leader.reads.into_readers() {
                     self.fail_read(reader);
                 }

@@ -252,7 +252,8 @@ impl Replica {
                 timer
             } else {
                 // The former leader's round trip is excluded: its links may be why it resigned, and
-                // its log is too long for it to vote for a successor that this voter refuses.
+                // it would normally refuse the successor too. `reply_times` is not used, because it
+                // may include that leader's replies.
                 let reply_ticks = self
                     .voter_round_trip_ticks_without(self.adaptive_timeouts.former_leader())
                     .saturating_add(self.adaptive_timeouts.disk());

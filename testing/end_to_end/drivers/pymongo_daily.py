@@ -8,6 +8,7 @@ import datetime
 import sys
 
 import bson
+import harness
 import pymongo
 from pymongo import ReturnDocument, ReadPreference
 from pymongo.errors import BulkWriteError, DuplicateKeyError, OperationFailure
@@ -31,7 +32,9 @@ def topology(client, things):
     assert client.primary is not None
     hello = client.admin.command("hello")
     assert hello["setName"] == "cstore" and hello["isWritablePrimary"], hello
-    assert len(hello["hosts"]) == len(client.nodes | {client.primary}), hello
+    # The driver sends commands as soon as it knows the primary, and lists another member only after that member has answered.
+    hosts = set(hello["hosts"])
+    harness.wait_for(f"the driver to discover {hosts}", lambda: {f"{host}:{port}" for host, port in client.nodes} == hosts)
     assert client.server_info()["versionArray"][0] >= 8
 
 

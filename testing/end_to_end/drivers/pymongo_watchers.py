@@ -12,6 +12,7 @@ import sys
 import threading
 import time
 
+import harness
 import pymongo
 from bson import Timestamp
 from pymongo.errors import ConnectionFailure, OperationFailure, PyMongoError
@@ -157,6 +158,8 @@ def main():
         writes.find_one({}, session=session)
         start = session.operation_time
     start = Timestamp(start.time, start.inc + 1)  # what comes after the writers' own documents
+    hosts = client.admin.command("hello")["hosts"]
+    harness.wait_for(f"the driver to discover {hosts}", lambda: len(client.nodes) == len(hosts))
     addresses = sorted(client.nodes)
     writers = [Writer(number, writes) for number in range(WRITERS)]
     watchers = [Watcher(seed, addresses, start) for seed in range(WATCHERS)]

@@ -161,6 +161,13 @@ impl WalReader {
         bytes
     }
 
+    /// The disk space that the log has yet to take for its next segment and its reserve. The
+    /// background thread allocates them some time after the writes that call for them.
+    pub fn unallocated_bytes(&self) -> u64 {
+        let published = self.published.read();
+        (published.free_files.as_ref()).map_or(0, |free| free.unallocated_bytes())
+    }
+
     /// The index through which a group's entries must be removed, so that it needs no segment under
     /// a key other than the active one; `None` if it needs none.
     pub fn last_entry_under_old_key(&self, group: u64) -> Option<u64> {

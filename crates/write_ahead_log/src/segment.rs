@@ -141,8 +141,8 @@ pub(crate) struct FreeSegments<D: Disk> {
     dir: PathBuf,
     segment_bytes: u64,
     growth: Growth<D>,
-    /// The file being zeroed.
-    preparing: Option<D::File>,
+    /// The file being zeroed, and its length.
+    preparing: Option<(D::File, u64)>,
     spares: Vec<Spare>,
     keys: Keys,
 }
@@ -181,6 +181,13 @@ impl<D: Disk> FreeSegments<D> {
     /// Bytes of the spares on disk.
     pub fn bytes(&self) -> u64 {
         self.spares.len() as u64 * self.segment_bytes
+    }
+
+    /// Bytes that the next segment and the reserve need beyond the spares and the file being zeroed.
+    pub fn lacking_bytes(&self) -> u64 {
+        let zeroed = self.preparing.as_ref().map_or(0, |(_, len)| *len);
+        let wanted = (1 + RESERVE_SEGMENTS as u64) * self.segment_bytes;
+        wanted.saturating_sub(self.bytes() + zeroed)
     }
 
     /// Bytes of the spares that are not erased, by the data key of their remains.
@@ -284,7 +291,7 @@ impl<D: Disk> FreeSegments<D> {
     fn zero(&mut self, len: u64, waiting_bytes: Option<u64>) -> Result<Option<PathBuf>, WalError> {
         let temporary = self.dir.join(PREPARING);
         let file = match self.preparing.take() {
-            Some(file) => file,
+            Some((file, _)) => file,
             None => {
                 let create = OpenOptions {
                     create: true,
@@ -305,7 +312,7 @@ impl<D: Disk> FreeSegments<D> {
             .map_err(WalError::io_or_disk_full("extend", &temporary))?;
         file.sync_all().map_err(WalError::io("sync", &temporary))?;
         if next < len {
-            self.preparing = Some(file);
+            self.preparing = Some((file, next));
             return Ok(None);
         }
         Ok(Some(temporary))

@@ -40,6 +40,9 @@ pub(crate) struct SegmentAllocator<D: Disk> {
 pub(crate) trait FreeFiles: Send + Sync {
     /// Adds the size of each file that is not erased to the data key of its contents.
     fn add_bytes_by_key(&self, bytes: &mut BTreeMap<KeyId, u64>);
+
+    /// See [`crate::WalReader::unallocated_bytes`].
+    fn unallocated_bytes(&self) -> u64;
 }
 
 /// The writer's requests to the allocator, and their results.
@@ -56,6 +59,8 @@ struct Handover<D: Disk> {
     freed: VecDeque<(u64, SegmentFile)>,
     /// Bytes of the spares on disk.
     spare_bytes: u64,
+    /// See [`FreeSegments::lacking_bytes`].
+    lacking_bytes: u64,
     /// Bytes of the spares that are not erased, and of the freed segment being processed.
     spare_bytes_by_key: BTreeMap<KeyId, u64>,
 }
@@ -63,8 +68,15 @@ struct Handover<D: Disk> {
 impl<D: Disk> Handover<D> {
     fn count_spares(&mut self, free: &FreeSegments<D>) {
         self.spare_bytes = free.bytes();
+        self.lacking_bytes = free.lacking_bytes();
         self.spare_bytes_by_key = free.bytes_by_key();
         self.has_reserve = free.has_reserve();
+    }
+
+    fn prepared_and_freed_bytes(&self) -> u64 {
+        let prepared = self.prepared.as_ref().map_or(0, |prepared| prepared.len);
+        let freed: u64 = self.freed.iter().map(|(_, file)| file.len).sum();
+        prepared + freed
     }
 
     /// The preallocated segment, if it must be erased before it is used.
@@ -83,6 +95,11 @@ impl<D: Disk> FreeFiles for SegmentAllocator<D> {
         for (key, len) in freed.chain(prepared).chain(spares) {
             *bytes.entry(key).or_default() += len;
         }
+    }
+
+    fn unallocated_bytes(&self) -> u64 {
+        let handover = self.handover.lock();
+        (handover.lacking_bytes).saturating_sub(handover.prepared_and_freed_bytes())
     }
 }
 
@@ -115,6 +132,7 @@ impl<D: Disk> SegmentAllocator<D> {
             prepared,
             freed: VecDeque::new(),
             spare_bytes: free.bytes(),
+            lacking_bytes: free.lacking_bytes(),
             spare_bytes_by_key: free.bytes_by_key(),
         };
         Ok(Arc::new(Self {
@@ -172,12 +190,7 @@ impl<D: Disk> SegmentAllocator<D> {
     /// The disk usage of preallocated, freed and spare segments.
     pub fn bytes(&self) -> u64 {
         let handover = self.handover.lock();
-        let prepared = handover
-            .prepared
-            .as_ref()
-            .map_or(0, |prepared| prepared.len);
-        let freed: u64 = handover.freed.iter().map(|(_, file)| file.len).sum();
-        prepared + freed + handover.spare_bytes
+        handover.prepared_and_freed_bytes() + handover.spare_bytes
     }
 
     /// Performs one short step, and returns whether more work remains.

@@ -6,7 +6,7 @@ import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
-from harness import Client, Document, Server, free_port, serve_arguments, wait_for
+from harness import WAIT_SECONDS_MAX, Client, Document, Server, free_port, serve_arguments, wait_for
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
@@ -63,7 +63,7 @@ class Cluster:
         return f"mongodb://{','.join(it.address for it in self.members if not it.is_witness)}/?replicaSet=cstore"
 
     def client(self) -> Client:
-        client: Client = self.stack.enter_context(MongoClient(self.uri()))
+        client: Client = self.stack.enter_context(MongoClient(self.uri(), socketTimeoutMS=WAIT_SECONDS_MAX * 1000))
         return client
 
     def cstore(self, *arguments: str) -> str:

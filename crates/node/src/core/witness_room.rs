@@ -32,8 +32,9 @@ struct Allowance {
 enum Basis {
     NoReport,
     Room,
-    /// A new leader has this report before the witness's first heartbeat reply.
-    Full,
+    /// The witness is full, or will be once it has stored the entries that it has received. A new
+    /// leader has this report before the witness's first heartbeat reply.
+    NoRoom,
 }
 
 impl Allowance {
@@ -47,7 +48,7 @@ impl Allowance {
     }
 
     fn is_used_up(&self) -> bool {
-        self.basis == Basis::Full || self.used_bytes >= self.bytes
+        self.basis == Basis::NoRoom || self.used_bytes >= self.bytes
     }
 }
 
@@ -71,8 +72,8 @@ impl WitnessRooms {
 impl Core {
     pub(super) fn witness_reported(&mut self, witness: NodeId, report: &WitnessStatus) {
         let measured = LogIndex(report.floor_index.saturating_add(report.held_entries));
-        let basis = if report.is_full {
-            Basis::Full
+        let basis = if report.room_bytes == 0 {
+            Basis::NoRoom
         } else {
             Basis::Room
         };

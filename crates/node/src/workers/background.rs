@@ -32,7 +32,7 @@ use crate::monitoring::witness_report::WitnessStatus;
 use crate::notices::{Notices, Part};
 use crate::recovery::older_log;
 use crate::workers::space_keeper::{HistoryCut, SpaceKeeper, free_bytes};
-use crate::workers::witness_meter::WitnessMeter;
+use crate::workers::witness_meter::{WitnessMeter, space_after_preallocation};
 
 mod snapshots;
 
@@ -164,7 +164,7 @@ impl<D: Disk> BackgroundWorker<D> {
     fn measure_witness(&mut self, now: Duration, mut report: WitnessStatus, unsynced_bytes: u64) {
         let meter = self.witness.as_mut().expect("only a witness asks");
         let (log, was_full) = (self.gauges.log.read(), meter.is_full());
-        let space = self.disk.space(&log_dir(&self.data_dir)).ok();
+        let space = space_after_preallocation(&self.disk, &log_dir(&self.data_dir), &self.log);
         let room_bytes = meter
             .measure_room(space, &log)
             .saturating_sub(unsynced_bytes);

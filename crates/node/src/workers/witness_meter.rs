@@ -3,9 +3,11 @@
 //! The room ends at the reserve of its disk, or at the number of segments that its memory allows.
 
 use std::collections::VecDeque;
+use std::path::Path;
 use std::time::Duration;
 
-use platform::FileSystemSpace;
+use platform::{Disk, FileSystemSpace};
+use write_ahead_log::WalReader;
 
 use crate::config::NodeConfig;
 use crate::disk_reserve::reserve_for;
@@ -16,6 +18,20 @@ const RATE_SPAN: Duration = Duration::from_secs(60);
 const RATE_PERIOD: Duration = Duration::from_secs(1);
 /// A full witness needs its reserve divided by this as room, so that it does not alternate.
 const MARGIN_DIVISOR: u64 = 8;
+
+/// The disk's space once the WAL has preallocated its segments. That work lags behind a burst of
+/// writes, and would otherwise take the reserve from the commands in flight.
+pub(crate) fn space_after_preallocation(
+    disk: &impl Disk,
+    log_dir: &Path,
+    log: &WalReader,
+) -> Option<FileSystemSpace> {
+    // In this order, a concurrent allocation is counted twice rather than not at all.
+    let unallocated_bytes = log.unallocated_bytes();
+    let mut space = disk.space(log_dir).ok()?;
+    space.available_bytes = space.available_bytes.saturating_sub(unallocated_bytes);
+    Some(space)
+}
 
 pub(crate) struct WitnessMeter {
     segment_bytes: u64,
@@ -76,6 +92,10 @@ impl WitnessMeter {
 
 #[cfg(test)]
 mod tests {
+    use platform::SimulatedDisk;
+    use proptest::prelude::*;
+    use write_ahead_log::{Options, WriteAheadLog};
+
     use super::*;
 
     fn meter() -> WitnessMeter {
@@ -107,6 +127,41 @@ mod tests {
             };
             assert_eq!(meter.measure_room(Some(space), &log), room << 20);
             assert_eq!(meter.is_full(), room == 0, "{available} {segments}");
+        }
+    }
+
+    proptest! {
+        /// The sizes are those of a witness divided by 16, on disks of 64 to 128 MiB.
+        #[test]
+        fn the_room_leaves_space_for_a_preallocation_that_lags(
+            disk_kib in 4096..8192_u64,
+            batches in prop::collection::vec((1..192_usize, 0..40_u32), 1..8),
+        ) {
+            let (disk, dir) = (SimulatedDisk::new(1), Path::new("/wal"));
+            disk.limit_capacity(Some(disk_kib << 10));
+            let options = Options {
+                segment_bytes: 512 << 10,
+                ..Options::default()
+            };
+            let (mut log, _) = WriteAheadLog::open(disk.clone(), dir, options).unwrap();
+            let (mut meter, reader) = (meter(), log.reader());
+            let mut room = || {
+                let space = space_after_preallocation(&disk, dir, &reader);
+                meter.measure_room(space, &LogMetrics::default())
+            };
+            for (index, (kib, lag)) in (1..).zip(batches.iter().cycle()) {
+                log.append(1, index, &[&vec![1; kib << 10]]).unwrap();
+                log.sync().unwrap();
+                let before = room();
+                if before == 0 {
+                    break;
+                }
+                for _ in *lag..4 {
+                    log.housekeep().unwrap();
+                    prop_assert_eq!(room(), before);
+                }
+            }
+            while log.housekeep().unwrap() {}
         }
     }
 

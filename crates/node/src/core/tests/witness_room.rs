@@ -31,10 +31,14 @@ fn acknowledge(core: &mut Core, from: NodeId) {
 }
 
 fn report(core: &mut Core, measured: LogIndex, room_mib: usize) {
+    report_state(core, measured, room_mib, room_mib == 0);
+}
+
+fn report_state(core: &mut Core, measured: LogIndex, room_mib: usize, is_full: bool) {
     let report = WitnessStatus {
         held_entries: measured.0,
         room_bytes: (room_mib * MIB) as u64,
-        is_full: room_mib == 0,
+        is_full,
         ..WitnessStatus::default()
     };
     let peer = WITNESS;
@@ -97,14 +101,23 @@ fn uncommitted_entries_stay_within_the_allowance_before_a_failure_is_noticed() {
     }
 }
 
+/// A witness whose unsynced entries take all of its room is not full yet.
 #[test]
-fn a_full_report_stops_only_the_commits_that_need_the_witness() {
-    for (follower, count) in [(WITNESS, 0), (OTHER, 12)] {
+fn a_report_without_room_stops_only_the_commits_that_need_the_witness() {
+    for (is_full, follower, count) in [
+        (true, WITNESS, 0),
+        (true, OTHER, 12),
+        (false, WITNESS, 0),
+        (false, OTHER, 12),
+    ] {
         let mut core = leader_with_witness();
         report(&mut core, LogIndex(1), 16);
         assert_eq!(admitted(&mut core, follower, 0), 12);
         let measured = core.replica.last().index;
-        report(&mut core, measured, 0);
+        report_state(&mut core, measured, 0, is_full);
         assert_eq!(admitted(&mut core, follower, 1), count);
+        let measured = core.replica.last().index;
+        report(&mut core, measured, 64);
+        assert_eq!(admitted(&mut core, follower, 1), 12);
     }
 }

@@ -27,6 +27,7 @@ OUT_OF_DISK_SPACE = 14031
 DOCUMENT_BYTES = 64 << 10
 DISK_MIB_MIN = 256
 SMALL_DISK_MIB = 64
+LARGEST_ENTRY_KIB = [1024] * 59 + [984]
 # Far less than the scenarios write while a member is absent. A witness must keep that log regardless.
 SHORT_LOG = ("--log-retained-mib=1", "--log-retained-entries=100", "--log-segment-kib=256")
 
@@ -161,6 +162,14 @@ def add_small_witness(cluster: Cluster, mib: int) -> Member:
     witness = cluster.add("--witness", volume=cluster.mount(DISK_MIB_MIN))
     assert f"has only {DISK_MIB_MIN} MiB" in witness.log()
     resize(witness, mib)
+
+    # A report of the former size would let the leader overrun the reserve, as in `lost_reserve`.
+    def has_new_report(member: Member) -> bool:
+        with member.client() as client:
+            reports = [it.get("witness_log") for it in client.admin.command("cstoreStatus")["members"]]
+        return any(it and it["room_bytes"] < mib << 20 for it in reports)
+
+    wait_for("a report of the new size", lambda: all(map(has_new_report, cluster.members[:-1])), poll_seconds=0.2)
     return witness
 
 
@@ -230,6 +239,39 @@ def burst(disk_mib: int, writers: int, document_bytes: int, cluster: Cluster) ->
     cluster.assert_whole()
 
 
+def commit_large(client: Client) -> None:
+    """The transaction is one entry of nearly the largest size."""
+    with client.start_session() as session, session.start_transaction():
+        for kib in LARGEST_ENTRY_KIB:
+            client.test.large.insert_one({"bytes": os.urandom(kib << 10)}, session=session)
+
+
+def lost_reserve(remedy: str, cluster: Cluster) -> None:
+    """A write in flight does not fit on the witness. It must wait, while later ones are rejected, and then commit."""
+    leader, absent, witness = cluster.add(), cluster.add(), add_small_witness(cluster, SMALL_DISK_MIB * 3 // 4)
+    cluster.make_leader(leader)
+    client = cluster.client()
+    client.test.create_collection("large")
+    documents = Documents(client)
+    absent.kill()
+    with ThreadPoolExecutor() as pool:
+        commit = pool.submit(commit_large, client)
+        wait_for("a full witness", lambda: cluster.status()[witness.address].get("disk_full"), poll_seconds=0.2)
+        try:
+            documents.insert(1)
+        except OperationFailure as error:
+            assert error.code == OUT_OF_DISK_SPACE, error
+        assert documents.count == 0 and not commit.done()
+        if remedy == "grow":
+            resize(witness, DISK_MIB_MIN)
+        else:
+            cluster.restart(absent)
+        commit.result()
+    assert client.test.large.count_documents({}) == len(LARGEST_ENTRY_KIB)
+    wait_for("writes to resume", lambda: documents.insert(1), poll_seconds=0.2, ignore=OperationFailure)
+    documents.assert_stored()
+
+
 def backlog(cluster: Cluster) -> None:
     """A full witness misses several times what its disk holds. It must catch up, and then serve the quorum again."""
     leader, absent, witness = cluster.add(), cluster.add(), add_small_witness(cluster, SMALL_DISK_MIB)
@@ -252,17 +294,12 @@ def backlog(cluster: Cluster) -> None:
 
 
 def largest_entries(cluster: Cluster) -> None:
-    """Each transaction is one entry of nearly the largest size. The smallest disk must store them, and free their space again."""
+    """The smallest disk must store the largest entries, and free their space again."""
     leader, follower, witness = cluster.add(), cluster.add(), cluster.add("--witness", volume=cluster.mount(DISK_MIB_MIN))
     cluster.make_leader(leader)
     client, choices = cluster.client(), random.Random(cluster.seed)
     client.test.create_collection("large")
     documents = Documents(client)
-
-    def commit_large() -> None:
-        with client.start_session() as session, session.start_transaction():
-            for kib in [1024] * 59 + [984]:
-                client.test.large.insert_one({"bytes": os.urandom(kib << 10)}, session=session)
 
     def await_witness() -> None:
         committed = cluster.status()[leader.address]["commit_index"]
@@ -270,14 +307,14 @@ def largest_entries(cluster: Cluster) -> None:
 
     # The small writes vary how full the segments are when a large entry arrives.
     for _ in range(2):
-        commit_large()
-        commit_large()
+        commit_large(client)
+        commit_large(client)
         documents.insert(choices.randrange(1, 20))
         await_witness()
     # A witness that was absent receives them in immediate succession.
     witness.kill()
     for _ in range(5):
-        commit_large()
+        commit_large(client)
     cluster.restart(witness)
     await_witness()
     follower.kill()
@@ -328,6 +365,7 @@ SCENARIOS: dict[str, Callable[[Cluster], None]] = {
     **{f"full_{it}": partial(full_witness, it) for it in ("return", "remove", "replace", "grow", "lose_leader")},
     "burst_of_large": partial(burst, 128, 8, 15_000_000),
     "burst_of_many": partial(burst, SMALL_DISK_MIB, 40, 1_000_000),
+    **{f"lost_reserve_{it}": partial(lost_reserve, it) for it in ("return", "grow")},
     "backlog": backlog,
     "largest_entries": largest_entries,
     "tiny_disk": tiny_disk,

@@ -268,8 +268,14 @@ def lost_reserve(remedy: str, cluster: Cluster) -> None:
             cluster.restart(absent)
         commit.result()
     assert client.test.large.count_documents({}) == len(LARGEST_ENTRY_KIB)
-    wait_for("writes to resume", lambda: documents.insert(1), poll_seconds=0.2, ignore=OperationFailure)
+    if remedy == "return":
+        # The entry exceeds the whole disk, so the witness cannot follow until that grows.
+        resize(witness, DISK_MIB_MIN)
+        absent.kill()
+    wait_for("the witness to commit writes", lambda: documents.insert(1), poll_seconds=0.2, ignore=OperationFailure)
     documents.assert_stored()
+    cluster.restart(absent)
+    cluster.assert_whole()
 
 
 def backlog(cluster: Cluster) -> None:

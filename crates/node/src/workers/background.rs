@@ -171,10 +171,11 @@ impl<D: Disk> BackgroundWorker<D> {
         report.is_full |= meter.is_full();
         report.room_bytes = if report.is_full { 0 } else { room_bytes };
         report.fill_bytes_per_second = meter.measure_rate(now, &log);
-        let is_full = report.is_full;
+        let state_of = |it: &WitnessStatus| (it.is_full, it.room_bytes == 0);
+        let state = state_of(&report);
         let last = self.gauges.own_witness_report.lock().replace(report);
         // Writes wait for this report.
-        if last.is_none_or(|it| it.is_full != is_full) {
+        if last.as_ref().map(state_of) != Some(state) {
             self.peers.ping();
         }
         if meter.is_full() != was_full {

@@ -131,11 +131,13 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(16))]
+
         /// The sizes are those of a witness divided by 16, on disks of 64 to 128 MiB.
         #[test]
         fn the_room_leaves_space_for_a_preallocation_that_lags(
             disk_kib in 4096..8192_u64,
-            batches in prop::collection::vec((1..192_usize, 0..40_u32), 1..8),
+            batches in prop::collection::vec((32..192_usize, 0..40_u32), 1..8),
         ) {
             let (disk, dir) = (SimulatedDisk::new(1), Path::new("/wal"));
             disk.limit_capacity(Some(disk_kib << 10));

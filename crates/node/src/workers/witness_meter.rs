@@ -130,41 +130,50 @@ mod tests {
         }
     }
 
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(16))]
-
-        /// The sizes are those of a witness divided by 16, on disks of 64 to 128 MiB.
-        #[test]
-        fn the_room_leaves_space_for_a_preallocation_that_lags(
-            disk_kib in 4096..8192_u64,
-            batches in prop::collection::vec((32..192_usize, 0..40_u32), 1..8),
-        ) {
-            let (disk, dir) = (SimulatedDisk::new(1), Path::new("/wal"));
-            disk.limit_capacity(Some(disk_kib << 10));
-            let options = Options {
-                segment_bytes: 512 << 10,
-                ..Options::default()
-            };
-            let (mut log, _) = WriteAheadLog::open(disk.clone(), dir, options).unwrap();
-            let (mut meter, reader) = (meter(), log.reader());
-            let mut room = || {
-                let space = space_after_preallocation(&disk, dir, &reader);
-                meter.measure_room(space, &LogMetrics::default())
-            };
-            for (index, (kib, lag)) in (1..).zip(batches.iter().cycle()) {
-                log.append(1, index, &[&vec![1; kib << 10]]).unwrap();
-                log.sync().unwrap();
-                let before = room();
-                if before == 0 {
-                    break;
-                }
-                for _ in *lag..4 {
-                    log.housekeep().unwrap();
-                    prop_assert_eq!(room(), before);
-                }
+    /// Fills a disk with batches, each followed by some steps of the allocator. Sizes are in
+    /// eighths of a segment.
+    fn assert_preallocation_takes_no_room(eighth: u64, capacity: u64, batches: &[(u64, u32)]) {
+        let (disk, dir) = (SimulatedDisk::new(1), Path::new("/wal"));
+        disk.limit_capacity(Some(capacity * eighth));
+        let options = Options {
+            segment_bytes: 8 * eighth,
+            ..Options::default()
+        };
+        let (mut log, _) = WriteAheadLog::open(disk.clone(), dir, options).unwrap();
+        let (mut meter, reader) = (meter(), log.reader());
+        let mut room = || {
+            let space = space_after_preallocation(&disk, dir, &reader);
+            meter.measure_room(space, &LogMetrics::default())
+        };
+        for (index, (size, steps)) in (1..).zip(batches.iter().cycle()) {
+            let payload = vec![1; (size * eighth) as usize];
+            log.append(1, index, &[&payload]).unwrap();
+            log.sync().unwrap();
+            let before = room();
+            if before == 0 {
+                break;
             }
-            while log.housekeep().unwrap() {}
+            for _ in 0..*steps {
+                log.housekeep().unwrap();
+                assert_eq!(room(), before);
+            }
         }
+        while log.housekeep().unwrap() {}
+    }
+
+    proptest! {
+        #[test]
+        fn a_preallocation_that_lags_takes_no_room(
+            capacity in 64..128_u64,
+            batches in prop::collection::vec((1..12_u64, 0..3_u32), 1..8),
+        ) {
+            assert_preallocation_takes_no_room(128, capacity, &batches);
+        }
+    }
+
+    #[test]
+    fn a_segment_that_is_preallocated_in_several_steps_is_counted_once() {
+        assert_preallocation_takes_no_room(40 << 10, 40, &[(5, 4)]);
     }
 
     #[test]

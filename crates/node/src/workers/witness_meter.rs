@@ -139,7 +139,7 @@ mod tests {
             segment_bytes: 8 * eighth,
             ..Options::default()
         };
-        let (mut log, _) = WriteAheadLog::open(disk.clone(), dir, options).unwrap();
+        let (mut log, _) = WriteAheadLog::open(disk.clone(), dir, options).expect("opens");
         let (mut meter, reader) = (meter(), log.reader());
         let mut room = || {
             let space = space_after_preallocation(&disk, dir, &reader);
@@ -147,18 +147,18 @@ mod tests {
         };
         for (index, (size, steps)) in (1..).zip(batches.iter().cycle()) {
             let payload = vec![1; (size * eighth) as usize];
-            log.append(1, index, &[&payload]).unwrap();
-            log.sync().unwrap();
+            log.append(1, index, &[&payload]).expect("appends");
+            log.sync().expect("the batch fits");
             let before = room();
             if before == 0 {
                 break;
             }
             for _ in 0..*steps {
-                log.housekeep().unwrap();
+                log.housekeep().expect("the segments fit");
                 assert_eq!(room(), before);
             }
         }
-        while log.housekeep().unwrap() {}
+        while log.housekeep().expect("the segments fit") {}
     }
 
     proptest! {

@@ -35,6 +35,17 @@ const PEER_PORT: u16 = 37017;
 const ADMIN_PORT: u16 = 28017;
 /// What a member of a whole cluster may lack: writes go on while it is asked.
 const LAG_ENTRIES_MAX: i64 = 100;
+const ELECTION_TIMEOUT_FLAG: &str = "--election-timeout-ms";
+
+/// The election timeout of members whose arguments set none.
+#[derive(Clone, Copy, PartialEq)]
+enum ElectionTimeout {
+    /// The server's default. A busy machine can stall a leader for longer, so the test must
+    /// tolerate an election at any time.
+    Automatic,
+    /// One second, for tests that expect only the elections that they cause.
+    Long,
+}
 
 /// One member's process and how to start it again.
 struct Member {
@@ -56,6 +67,7 @@ pub struct Cluster {
     program: PathBuf,
     members: Vec<Member>,
     arguments: Vec<String>,
+    election_timeout: ElectionTimeout,
     /// Who the cluster's own clients are; none: nobody.
     login: Option<Credential>,
     /// Whom drivers trust, where they encrypt.
@@ -90,7 +102,8 @@ fn all_threads_stopped(process: u32) -> bool {
 }
 
 impl Cluster {
-    /// Starts `count` members and waits until all of them vote.
+    /// Starts `count` members with an election timeout of one second, and waits until all of them
+    /// vote.
     pub async fn start(count: usize) -> Cluster {
         Self::start_with(count, &[]).await
     }
@@ -106,6 +119,24 @@ impl Cluster {
         arguments: &[&str],
         prepare: impl Fn(usize, &Path),
     ) -> Cluster {
+        let mut cluster = Self::on_loopback(count, arguments);
+        for member in 0..count {
+            prepare(member, cluster.data_dir(member));
+        }
+        cluster.start_all().await;
+        cluster
+    }
+
+    /// As [`Cluster::start_with`], with the server's default election timeout, for tests of failover.
+    pub async fn start_for_failover(count: usize, arguments: &[&str]) -> Cluster {
+        let mut cluster = Self::on_loopback(count, arguments);
+        cluster.election_timeout = ElectionTimeout::Automatic;
+        cluster.start_all().await;
+        cluster
+    }
+
+    /// Members that are not started yet, on ports of this machine.
+    fn on_loopback(count: usize, arguments: &[&str]) -> Cluster {
         let first = loopback_ports::reserve_address();
         let members = (0..count).map(|k| Member {
             namespace: None,
@@ -120,12 +151,7 @@ impl Cluster {
             arguments: Vec::new(),
             process: None,
         });
-        let mut cluster = Self::new(cstore(), members.collect(), arguments);
-        for member in 0..count {
-            prepare(member, cluster.data_dir(member));
-        }
-        cluster.start_all().await;
-        cluster
+        Self::new(cstore(), members.collect(), arguments)
     }
 
     /// Starts one member on each of the first `count` machines of `network`. The calling thread
@@ -152,7 +178,10 @@ impl Cluster {
                 arguments,
                 process: None,
             });
-        Self::new(program, members.collect(), &["--insecure"])
+        let mut cluster = Self::new(program, members.collect(), &["--insecure"]);
+        // These tests cut and delay links to see how the members detect it.
+        cluster.election_timeout = ElectionTimeout::Automatic;
+        cluster
     }
 
     fn new(program: &Path, mut members: Vec<Member>, arguments: &[&str]) -> Cluster {
@@ -168,6 +197,7 @@ impl Cluster {
             program: program.to_owned(),
             members,
             arguments: Vec::new(),
+            election_timeout: ElectionTimeout::Long,
             login: None,
             ca_file: None,
             directory,
@@ -411,6 +441,12 @@ impl Cluster {
             command.args(["--join", address]);
         }
         command.args(&member.arguments).args(&self.arguments);
+        let mut arguments = member.arguments.iter().chain(&self.arguments);
+        if self.election_timeout == ElectionTimeout::Long
+            && !arguments.any(|argument| argument.starts_with(ELECTION_TIMEOUT_FLAG))
+        {
+            command.args([ELECTION_TIMEOUT_FLAG, "1000"]);
+        }
         command
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a second handle"))

@@ -18,7 +18,7 @@ fn kills() -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_write_is_lost_when_leader_after_leader_is_killed() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_for_failover(3, &[]).await;
     let client = cluster.client().await;
     let load = Load::start(&client, 16);
     load.progress(200).await;
@@ -39,7 +39,7 @@ async fn no_write_is_lost_when_leader_after_leader_is_killed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_write_is_lost_when_all_members_are_killed_at_once() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_for_failover(3, &[]).await;
     let client = cluster.client().await;
     let load = Load::start(&client, 16);
     load.progress(400).await;
@@ -60,7 +60,7 @@ async fn no_write_is_lost_when_all_members_are_killed_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clean_stop_of_the_leader_loses_nothing() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_for_failover(3, &[]).await;
     let client = cluster.client().await;
     let load = Load::start(&client, 8);
     load.progress(100).await;
@@ -79,7 +79,7 @@ async fn a_clean_stop_of_the_leader_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_majority_nothing_is_acknowledged_and_nothing_stale_is_read() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_for_failover(3, &[]).await;
     let client = cluster.client().await;
     let things = client.database("test").collection::<Document>("things");
     things.insert_one(doc! { "_id": 0 }).await.expect("inserts");
@@ -129,7 +129,7 @@ async fn without_a_majority_nothing_is_acknowledged_and_nothing_stale_is_read() 
 /// from what it remembers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_was_frozen_answers_nothing_stale_when_it_wakes() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_for_failover(3, &[]).await;
     let client = cluster.client().await;
     let things = client.database("load").collection::<Document>("things");
     things
@@ -182,7 +182,7 @@ async fn a_leader_that_was_frozen_answers_nothing_stale_when_it_wakes() {
 /// The leader runs a query before the followers confirm it, so the cursor exists before the read fails.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unconfirmed_read_returns_nothing_and_leaves_no_cursor() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_for_failover(3, &[]).await;
     let things = cluster.client().await.database("test").collection("things");
     let documents = (0..3).map(|id| doc! { "_id": id });
     things.insert_many(documents).await.expect("inserts");

@@ -57,7 +57,8 @@ async fn concurrent_operations_equal_their_serial_replay_while_leaders_are_kille
     let key_file = directory.path().join("key");
     std::fs::write(&key_file, "k".repeat(64)).expect("written");
     std::fs::set_permissions(&key_file, PermissionsExt::from_mode(0o600)).expect("set");
-    let mut cluster = Cluster::start_with(3, &["--auth", "--key-file", text(&key_file)]).await;
+    let mut cluster =
+        Cluster::start_for_failover(3, &["--auth", "--key-file", text(&key_file)]).await;
     let create_root = doc! { "createUser": "root", "pwd": "replay", "roles": ["root"] };
     let admin = cluster.client().await.database("admin");
     admin.run_command(create_root).await.expect("created");

@@ -43,7 +43,7 @@ enum ElectionTimeout {
     /// The server's default. A busy machine can stall a leader for longer, so the test must
     /// tolerate an election at any time.
     Automatic,
-    /// One second, for tests that expect only the elections that they cause.
+    /// At least one second, for tests that expect only the elections that they cause.
     Long,
 }
 
@@ -102,8 +102,8 @@ fn all_threads_stopped(process: u32) -> bool {
 }
 
 impl Cluster {
-    /// Starts `count` members with an election timeout of one second, and waits until all of them
-    /// vote.
+    /// Starts `count` members with a minimum election timeout of one second, and waits until all
+    /// of them vote.
     pub async fn start(count: usize) -> Cluster {
         Self::start_with(count, &[]).await
     }
@@ -127,7 +127,7 @@ impl Cluster {
         cluster
     }
 
-    /// As [`Cluster::start_with`], with the server's default election timeout, for tests of failover.
+    /// As [`Cluster::start_with`], with the server's default election timeout.
     pub async fn start_for_failover(count: usize, arguments: &[&str]) -> Cluster {
         let mut cluster = Self::on_loopback(count, arguments);
         cluster.election_timeout = ElectionTimeout::Automatic;
@@ -179,7 +179,7 @@ impl Cluster {
                 process: None,
             });
         let mut cluster = Self::new(program, members.collect(), &["--insecure"]);
-        // These tests cut and delay links to see how the members detect it.
+        // Partition and region tests check how members detect a cut or slow link.
         cluster.election_timeout = ElectionTimeout::Automatic;
         cluster
     }

@@ -92,7 +92,7 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 
 /// Everything that needs no network but loopback; whether every goal was reached.
 async fn run(cli: &Cli, disk: &DiskWatch) -> bool {
-    let mut cluster = Cluster::start(MEMBERS).await;
+    let mut cluster = Cluster::start_for_failover(MEMBERS, &[]).await;
     let (client, view) = connect(&cluster).await;
     let mut reached = load::steady(&client, cli.steady_seconds).await;
     let load = Load::start(&client).await;

@@ -77,6 +77,8 @@ async function terminal(uri, leader) {
 async function failOver(browser) {
   const cluster = new Cluster(executable, 3);
   cluster.flags = ['--backup-to', path.join(cluster.directory, 'backups'), '--backup-wal-interval', '1s'];
+  // No election may precede the kill of the leader; a long timeout tolerates short stalls.
+  cluster.flags.push('--election-timeout-ms', '1000');
   let passed = false;
   let stop = async () => {};
   const client = new MongoClient(cluster.uri, { appName: APPLICATION, serverSelectionTimeoutMS: 2_000 });

@@ -10,7 +10,8 @@ port=${CSTORE_AUTH_BASE_PORT:-20117}
 export PASSWORD='Wq7:hedge/hog@'
 escaped=Wq7%3Ahedge%2Fhog%40
 
-start_cluster "$work/auth" "$port" --restart --auth -- --audit-log "$work/auth/audit"
+# With the default election timeout, a stall of the machine can start an election.
+start_cluster "$work/auth" "$port" --restart --auth -- --election-timeout-ms 1000 --audit-log "$work/auth/audit"
 echo "cluster with logins at $uri"
 
 echo "--- pymongo logs in"

@@ -17,7 +17,8 @@ require_mongo_tools
 # The tap pins its own version of pymongo.
 require_venv "$work/tap" 'tap-mongodb==3.3.*'
 
-start_cluster "$work/tools-data" "$port"
+# With the default election timeout, a stall of the machine can start an election.
+start_cluster "$work/tools-data" "$port" -- --election-timeout-ms 1000
 echo "cluster for MongoDB's tools at $uri"
 "$work/venv/bin/python" "$here/pymongo_tools.py" "$uri" "$MONGO_TOOLS" "$CSTORE"
 "$work/venv/bin/python" "$here/pymongo_tap.py" "$uri" "$work/tap/bin/tap-mongodb"

@@ -26,7 +26,7 @@ impl Cluster {
                     return *member;
                 }
             }
-            self.pause_before_asking_again(deadline, "nobody leads")
+            self.pause_before_asking_again(deadline, "no leader is elected")
                 .await;
         }
     }
